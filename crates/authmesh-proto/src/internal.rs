@@ -6,7 +6,7 @@ pub use crate::gossip::loss::{Loss, OriginPrefix};
 pub use crate::gossip::unlogged::UnloggedChannels;
 pub use crate::keys::wait::{Fetcher, KeyWait};
 pub use crate::log_reader::io::Continuity;
-pub use crate::node::tag_history::HISTORY_ENTRIES;
+pub use crate::node::tables::HISTORY_ENTRIES;
 pub use crate::node::tag_limit::TagLimit;
 pub use crate::revocations::tags::is_provably_invalidated;
 

@@ -115,7 +115,7 @@ impl LogReader {
         &self.config
     }
 
-    pub(crate) fn ids(&self) -> impl Iterator<Item = ChannelId> + use<> {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = ChannelId> + Clone + use<> {
         ChannelId::all().take(self.channels.len())
     }
 
@@ -145,6 +145,10 @@ impl LogReader {
     pub fn is_dirty(&self, channel: ChannelId) -> bool {
         let channel = &self.channels[channel.index()];
         channel.dirty || channel.dirty_before_new_epoch
+    }
+
+    pub(crate) fn dirty_channels(&self) -> impl Iterator<Item = ChannelId> + Clone + '_ {
+        self.ids().filter(|channel| self.is_dirty(*channel))
     }
 
     /// Invalidates a whole channel, because it contains an outdated value for which no invalidation will be logged. The

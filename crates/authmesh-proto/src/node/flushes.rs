@@ -5,268 +5,305 @@
 //! new epoch, it leaves provider responses in L1, and all other entries too on a node that has missed no statement.
 
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::calls::CallPurpose;
-use super::io::{Action, Call, CallResult, Report};
-use super::shared::{Invalidation, SharedState};
-use super::tables::ReadPurpose;
-use super::{NodeMachine, SafetyRule, SafetyRules, Work};
-use crate::commit::{self, InvalidationTarget};
-use crate::gossip::{self, InvalidationId, Loss};
-use crate::ident::{ChannelId, Nonce, StatementId};
+use super::clock::Elapsed;
+use super::config::NodeConfig;
+use super::io::{Call, Report};
+use super::outbox::Outbox;
+use super::purpose::CallPurpose;
+use super::rules::{SafetyRule, SafetyRules};
+use super::shared::{MAX_ENTRY_LIFETIME, SharedState};
+use crate::commit::InvalidationTarget;
+use crate::gossip::InvalidationId;
+use crate::ident::{ChannelId, Nonce, Origin};
 use crate::log::Head;
-use crate::statement::Statement;
-use crate::time::{Moment, Now};
+use crate::log_reader::LogReader;
 
 /// The shortest time between two attempts to flush a channel.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
-/// No entry stays in L1 for longer.
-pub(super) const MAX_ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
 
-/// Its times use the clock of [`SharedState::elapsed`].
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct Flushes {
+    origin: Origin,
+    shares_log: bool,
+    /// For how long a deposed primary may accept writes.
+    takeover_time: Duration,
     flags: BTreeMap<ChannelId, Flag>,
     /// The number of this node's last attempt, in any channel.
     last_number: u64,
     /// When a flush last ended the flag of each channel.
-    flushed_at: BTreeMap<ChannelId, Moment>,
+    flushed_at: BTreeMap<ChannelId, Elapsed>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Flag {
     /// The attempts up to this number were sent before the newest drop, and so do not replace it.
     last_insufficient: u64,
-    /// [`Moment::NEVER`] while an attempt is in flight.
-    next_attempt: Moment,
+    /// [`Elapsed::NEVER`] while an attempt is in flight.
+    next_attempt: Elapsed,
     /// The channel's table may lack a tag, even if another node's invalidation has positioned that tag since.
     has_dropped_tag: bool,
 }
 
+/// A flush has ended a channel's flag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Flushed {
+    /// The table in Redis may lack dropped tags. An audit adds them, so that all tables have the same digests again.
+    pub(super) needs_audit: bool,
+}
+
 impl Flushes {
+    pub(super) const fn new(config: &NodeConfig, origin: Origin) -> Self {
+        Self {
+            origin,
+            shares_log: config.shares_log,
+            takeover_time: config.commit.retention,
+            flags: BTreeMap::new(),
+            last_number: 0,
+            flushed_at: BTreeMap::new(),
+        }
+    }
+
     pub(super) fn is_flagged(&self, channel: ChannelId) -> bool {
         self.flags.contains_key(&channel)
     }
 
-    pub(super) fn flagged(&self) -> impl ExactSizeIterator<Item = ChannelId> + '_ {
+    pub(super) fn flagged(&self) -> impl ExactSizeIterator<Item = ChannelId> + Clone + '_ {
         self.flags.keys().copied()
     }
 
-    pub(super) fn poll_timeout(&self) -> Moment {
+    /// Whether this node has flushed the channel within the lifetime of an L1 entry.
+    pub(super) fn was_flushed(&self, channel: ChannelId) -> bool {
+        self.flushed_at.contains_key(&channel)
+    }
+
+    /// Whether the pending flushes replace an invalidation.
+    pub(super) fn replace(&self, target: InvalidationTarget) -> bool {
+        target.l2_channels().all(|channel| self.is_flagged(channel))
+    }
+
+    /// When to call [`Flushes::start_due`].
+    pub(super) fn poll_timeout(&self) -> Elapsed {
         let attempts = self.flags.values().map(|flag| flag.next_attempt);
-        attempts.min().unwrap_or(Moment::NEVER)
-    }
-}
-
-impl<S: SafetyRules> NodeMachine<S> {
-    /// Whether this node is about to outdate all of a channel's L2 values.
-    #[must_use]
-    pub fn awaits_flush(&self, channel: ChannelId) -> bool {
-        self.flushes.is_flagged(channel)
+        attempts.min().unwrap_or(Elapsed::NEVER)
     }
 
-    /// Whether an L2 value that was read with `head` may have outlived a dropped invalidation.
-    pub(super) fn lacks_flush(&self, channel: ChannelId, head: &Head) -> bool {
-        let was_overtaken = self.flushes.flushed_at.contains_key(&channel)
-            && self
-                .log_reader
-                .watermark(channel)
-                .is_some_and(|watermark| watermark.generation > head.generation);
-        (self.flushes.is_flagged(channel) || was_overtaken) && self.rules.on(SafetyRule::FlagsBlockL2)
-    }
-
-    pub(super) fn flag_channel(&mut self, channel: ChannelId) {
-        let last_insufficient = self.flushes.last_number;
-        match self.flushes.flags.get_mut(&channel) {
-            Some(_) if !self.rules.on(SafetyRule::FlushAfterLastDrop) => {}
+    pub(super) fn flag_channel(&mut self, channel: ChannelId, rules: &impl SafetyRules, outbox: &mut Outbox) {
+        let last_insufficient = self.last_number;
+        match self.flags.get_mut(&channel) {
+            Some(_) if !rules.on(SafetyRule::FlushAfterLastDrop) => {}
             Some(flag) => flag.last_insufficient = last_insufficient,
             None => {
-                let flushed_at = self.flushes.flushed_at.get(&channel);
-                let next_attempt = flushed_at.map_or(Moment::ORIGIN, |at| at.plus(FLUSH_INTERVAL));
-                self.flushes.flags.insert(
-                    channel,
-                    Flag {
-                        last_insufficient,
-                        next_attempt,
-                        has_dropped_tag: false,
-                    },
-                );
-                if self.config.shares_log {
-                    self.actions.push_back(Action::Report(Report::Flagged(channel)));
+                let flushed_at = self.flushed_at.get(&channel);
+                let flag = Flag {
+                    last_insufficient,
+                    next_attempt: flushed_at.map_or(Elapsed::ORIGIN, |at| at.plus(FLUSH_INTERVAL)),
+                    has_dropped_tag: false,
+                };
+                self.flags.insert(channel, flag);
+                if self.shares_log {
+                    outbox.report(Report::Flagged(channel));
                 }
             }
         }
     }
 
-    pub(super) fn flag_target(&mut self, target: InvalidationTarget) {
+    /// Flags the channels that may have a value that a dropped invalidation would have deleted.
+    pub(super) fn flag_target(&mut self, target: InvalidationTarget, rules: &impl SafetyRules, outbox: &mut Outbox) {
         match target {
-            InvalidationTarget::Tag(tag) if !self.rules.on(SafetyRule::TagsFlagAllChannels) => {
-                self.flag_channel(tag.slot().channel);
+            InvalidationTarget::Tag(tag) if !rules.on(SafetyRule::TagsFlagAllChannels) => {
+                self.flag_channel(tag.slot().channel, rules, outbox);
             }
-            _ => target.l2_channels().for_each(|channel| self.flag_channel(channel)),
+            _ => target
+                .l2_channels()
+                .for_each(|channel| self.flag_channel(channel, rules, outbox)),
         }
 
         if let InvalidationTarget::Tag(tag) = target
-            && let Some(flag) = self.flushes.flags.get_mut(&tag.slot().channel)
+            && let Some(flag) = self.flags.get_mut(&tag.slot().channel)
         {
             flag.has_dropped_tag = true;
         }
     }
 
-    /// Makes up for statements that gossip cannot supply. Without Redis, they have not reached this node's L2 either.
-    pub(super) fn invalidate_local_values(&mut self, channel: ChannelId, shared: &impl SharedState) {
-        shared.invalidate(Invalidation::Channel(channel));
-        if !self.config.shares_log && self.rules.on(SafetyRule::FlushPrivateL2) {
-            self.flag_channel(channel);
-        }
-    }
-
-    pub(super) fn on_dropped(&mut self, id: StatementId, target: Option<InvalidationTarget>) {
-        match target {
-            Some(target) => self.flag_target(target),
-            // Another node's revocation, which newer revocations have pushed out of gossip's buffer.
-            None => self.tables.audit_soon(id.channel),
-        }
-        self.forward_to_gossip(gossip::Input::Dropped(id));
-        self.actions.push_back(Action::Report(Report::Dropped(id)));
-        self.end_dropped(id);
-    }
-
-    /// Gossip cannot supply this statement any more, and the log lacks it.
-    pub(super) fn on_evicted(&mut self, statement: &Statement) {
-        // A new member needs the flag even if this node goes on committing the statement.
-        if let Some(target) = InvalidationTarget::of(&statement.body) {
-            self.flag_target(target);
-        }
-        self.actions.push_back(Action::Report(Report::Evicted(statement.id)));
-        self.work
-            .push_back(Work::Commit(commit::Input::Abandoned(statement.id)));
-    }
-
-    /// Stops retrying a failed invalidation, and those that are parked in its channel, if the pending flushes replace
-    /// them anyway. A long outage then leaves no backlog.
-    pub(super) fn drop_if_flagged(&mut self, failed: StatementId) {
-        if !self.flushes.is_flagged(failed.channel) {
-            return;
-        }
-
-        for id in self.commits.parked(failed.channel).chain([failed]) {
-            let target = self.commits.target_of(&id);
-            if target.is_some_and(|target| target.l2_channels().all(|channel| self.flushes.is_flagged(channel))) {
-                self.work.push_back(Work::Commit(commit::Input::Abandoned(id)));
-            }
-        }
-    }
-
-    pub(super) fn start_due_flushes(&mut self, at: Moment) {
-        let flushes = &mut self.flushes;
-        for (channel, flag) in flushes.flags.iter_mut().filter(|(_, flag)| at >= flag.next_attempt) {
+    pub(super) fn start_due(&mut self, at: Elapsed, log_reader: &LogReader, outbox: &mut Outbox) {
+        for (channel, flag) in self.flags.iter_mut().filter(|(_, flag)| at >= flag.next_attempt) {
             // A repair may skip the entry, so that this node would not read it back.
-            if self.log_reader.settled(*channel).is_none() {
+            if log_reader.settled(*channel).is_none() {
                 flag.next_attempt = at.plus(FLUSH_INTERVAL);
                 continue;
             }
 
-            flag.next_attempt = Moment::NEVER;
-            flushes.last_number += 1;
-            let nonce = Nonce(InvalidationId::of_flush(self.origin, flushes.last_number).0);
-            self.calls
-                .queue
-                .push_back((Call::Flush(*channel, nonce), CallPurpose::Flush(*channel)));
+            flag.next_attempt = Elapsed::NEVER;
+            self.last_number += 1;
+            let nonce = Nonce(InvalidationId::of_flush(self.origin, self.last_number).0);
+            outbox.queue_call(Call::Flush(*channel, nonce), CallPurpose::Flush(*channel));
         }
     }
 
-    pub(super) fn on_flush_ended(
+    /// Schedules another attempt. Even one that has succeeded ends the flag only when the log reader reads it back.
+    pub(super) fn on_attempt_ended(&mut self, at: Elapsed, channel: ChannelId) {
+        if let Some(flag) = self.flags.get_mut(&channel) {
+            flag.next_attempt = at.plus(FLUSH_INTERVAL);
+        }
+    }
+
+    /// The log reader has read this node's attempt `number` at `head`. `None`: that ends no flag.
+    pub(super) fn on_read_back(
         &mut self,
-        now: Now,
+        at: Elapsed,
         channel: ChannelId,
-        result: Option<&CallResult>,
+        number: u64,
+        head: &Head,
         shared: &impl SharedState,
-    ) {
-        if matches!(result, Some(CallResult::Unsupported)) {
-            self.start_epoch_instead(channel, shared);
-        } else if let Some(flag) = self.flushes.flags.get_mut(&channel) {
-            flag.next_attempt = shared.elapsed(now).plus(FLUSH_INTERVAL);
-        }
-    }
-
-    /// Handles a flush that the log reader has read.
-    pub(super) fn on_flush(&mut self, now: Now, channel: ChannelId, head: &Head, shared: &impl SharedState) {
-        let id = InvalidationId(head.position.nonce.0);
-        match id.loss().unwrap_or(Loss::Writes) {
-            Loss::Flush { by, number } if by == self.origin.into() => {
-                if self
-                    .flushes
-                    .flags
-                    .get(&channel)
-                    .is_some_and(|flag| number > flag.last_insufficient)
-                {
-                    self.clear_flag(now, channel, head, shared);
-                }
-            }
-            loss => {
-                if let Loss::Flush { by, .. } = loss
-                    && let Some(member) = self.gossip.as_ref().and_then(|gossip| gossip.member_with(by))
-                {
-                    self.commits.stop_deferring(member, channel);
-                }
-                self.on_loss(now, channel, loss, shared);
-                self.forward_to_gossip(gossip::Input::ChannelInvalidated(channel, id));
-            }
-        }
-    }
-
-    fn clear_flag(&mut self, now: Now, channel: ChannelId, head: &Head, shared: &impl SharedState) {
-        let flag = self.flushes.flags.remove(&channel);
-        self.flushes.flushed_at.insert(channel, shared.elapsed(now));
+    ) -> Option<Flushed> {
+        let flag = *self
+            .flags
+            .get(&channel)
+            .filter(|flag| number > flag.last_insufficient)?;
+        self.flags.remove(&channel);
+        self.flushed_at.insert(channel, at);
 
         let position = (head.epoch(), head.position);
         let has_positioned_tag = shared.change(|table| table.position_dropped_tags(channel, position));
-        if has_positioned_tag || flag.is_some_and(|flag| flag.has_dropped_tag) {
-            // Adds the tags to the table in Redis, so that all tables have the same digests again.
-            self.read_table(channel, ReadPurpose::Audit, shared);
-        }
-
-        self.start_epochs_for_older_members(now, shared);
-        // An older member may have registered since the last read.
-        self.request_members(None);
+        Some(Flushed {
+            needs_audit: has_positioned_tag || flag.has_dropped_tag,
+        })
     }
 
     /// Repeats a recent flush after an adoption, because a deposed primary may have accepted it.
-    pub(super) fn flush_again(&mut self, at: Moment, channel: ChannelId) {
-        let flushed_at = self.flushes.flushed_at.get(&channel);
-        if flushed_at.is_some_and(|flushed_at| at.since(*flushed_at) <= self.config.commit.retention) {
-            self.flag_channel(channel);
+    pub(super) fn repeat_recent(
+        &mut self,
+        at: Elapsed,
+        channel: ChannelId,
+        rules: &impl SafetyRules,
+        outbox: &mut Outbox,
+    ) {
+        let flushed_at = self.flushed_at.get(&channel);
+        if flushed_at.is_some_and(|flushed_at| at.since(*flushed_at) <= self.takeover_time) {
+            self.flag_channel(channel, rules, outbox);
         }
     }
 
+    /// Returns the channels that need a new epoch instead of a flush, and forgets them.
+    ///
     /// An older version keeps its L1 at a flush, so it needs an epoch unless gossip brings it the statements. Past
     /// flushes count too, because the member may have been cut off since before this node started.
-    pub(super) fn start_epochs_for_older_members(&mut self, now: Now, shared: &impl SharedState) {
-        let at = shared.elapsed(now);
-        self.flushes
-            .flushed_at
+    pub(super) fn take_for_older_members(&mut self, at: Elapsed, has_unreached_older_member: bool) -> Vec<ChannelId> {
+        self.flushed_at
             .retain(|_, flushed_at| at.since(*flushed_at) < MAX_ENTRY_LIFETIME);
-
-        let has_older_member = self
-            .registration
-            .older_members()
-            .any(|member| member != self.origin && !self.gossip.as_ref().is_some_and(|gossip| gossip.is_up(&member)));
-        if !has_older_member || !self.rules.on(SafetyRule::EpochsForOlderMembers) {
-            return;
+        if !has_unreached_older_member {
+            return Vec::new();
         }
 
-        for channel in ChannelId::all() {
-            if self.flushes.is_flagged(channel) || self.flushes.flushed_at.contains_key(&channel) {
-                self.start_epoch_instead(channel, shared);
-            }
+        let is_affected = |channel: &ChannelId| self.is_flagged(*channel) || self.was_flushed(*channel);
+        let channels = ChannelId::all().filter(is_affected).collect();
+        self.flags.clear();
+        self.flushed_at.clear();
+        channels
+    }
+
+    /// Call this when a new epoch replaces the channel's flush.
+    pub(super) fn forget(&mut self, channel: ChannelId) {
+        self.flags.remove(&channel);
+        self.flushed_at.remove(&channel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ident::CHANNELS;
+    use crate::node::io::Action;
+    use crate::node::tests::fixtures::*;
+
+    const KEY: InvalidationTarget = InvalidationTarget::Entry(ENTRY);
+
+    fn after_dropping(target: InvalidationTarget) -> Flushes {
+        let mut flushes = Flushes::new(&NodeConfig::default(), ME);
+        sent(|outbox| flushes.flag_target(target, &Rules, outbox));
+        flushes
+    }
+
+    fn attempts(flushes: &mut Flushes, secs: u64) -> usize {
+        sent(|outbox| flushes.start_due(elapsed(secs), &loaded_logs(head(NOON), at(0)), outbox))
+            .calls
+            .len()
+    }
+
+    fn read_back(flushes: &mut Flushes, number: u64) -> Option<Flushed> {
+        flushes.on_read_back(elapsed(0), CHANNEL, number, &head(NOON), &TestState::new())
+    }
+
+    fn flushed() -> Flushes {
+        let mut flushes = after_dropping(KEY);
+        attempts(&mut flushes, 0);
+        assert_eq!(read_back(&mut flushes, 1), Some(Flushed { needs_audit: false }));
+        flushes
+    }
+
+    #[test]
+    fn a_dropped_key_flags_its_channel_and_a_tag_flags_all() {
+        assert!(after_dropping(KEY).flagged().eq([CHANNEL]));
+        assert_eq!(after_dropping(InvalidationTarget::Tag(TAG)).flagged().len(), CHANNELS);
+    }
+
+    #[test]
+    fn a_flag_is_reported_once() {
+        let mut flushes = Flushes::new(&NodeConfig::default(), ME);
+        let sent = sent(|outbox| (0..2).for_each(|_| flushes.flag_channel(CHANNEL, &Rules, outbox)));
+        assert_eq!(sent.actions, [Action::Report(Report::Flagged(CHANNEL))]);
+    }
+
+    #[test]
+    fn a_flush_is_attempted_every_second_until_it_is_read_back() {
+        let mut flushes = after_dropping(KEY);
+        assert_eq!(attempts(&mut flushes, 0), 1);
+        assert_eq!(attempts(&mut flushes, 1), 0, "one is in flight");
+        flushes.on_attempt_ended(elapsed(2), CHANNEL);
+        assert_eq!((attempts(&mut flushes, 2), attempts(&mut flushes, 3)), (0, 1));
+    }
+
+    #[test]
+    fn a_channel_under_repair_is_not_flushed() {
+        assert_eq!(
+            sent(|outbox| after_dropping(KEY).start_due(elapsed(0), &unloaded_logs(), outbox)).calls,
+            []
+        );
+    }
+
+    #[test]
+    fn a_flush_that_was_sent_before_the_last_drop_ends_no_flag() {
+        let mut flushes = after_dropping(KEY);
+        attempts(&mut flushes, 0);
+        sent(|outbox| flushes.flag_target(KEY, &Rules, outbox));
+        assert_eq!(read_back(&mut flushes, 1), None);
+        assert!(read_back(&mut flushes, 2).is_some());
+    }
+
+    #[test]
+    fn a_dropped_tag_needs_an_audit() {
+        let mut flushes = after_dropping(InvalidationTarget::Tag(TAG));
+        assert_eq!(read_back(&mut flushes, 1), Some(Flushed { needs_audit: true }));
+    }
+
+    #[test]
+    fn a_flush_that_a_deposed_primary_may_have_accepted_is_repeated() {
+        for (secs, is_repeated) in [(60, true), (61, false)] {
+            let mut flushes = flushed();
+            sent(|outbox| flushes.repeat_recent(elapsed(secs), CHANNEL, &Rules, outbox));
+            assert_eq!(flushes.is_flagged(CHANNEL), is_repeated, "after {secs} s");
         }
     }
 
-    fn start_epoch_instead(&mut self, channel: ChannelId, shared: &impl SharedState) {
-        self.flushes.flags.remove(&channel);
-        self.flushes.flushed_at.remove(&channel);
-        self.invalidate_channel(channel, shared);
+    #[test]
+    fn an_older_member_needs_one_epoch_for_the_flushes_of_the_last_day() {
+        let mut flushes = flushed();
+        assert_eq!(flushes.take_for_older_members(elapsed(1), false), []);
+        assert_eq!(flushes.take_for_older_members(elapsed(1), true), [CHANNEL]);
+        assert_eq!(flushes.take_for_older_members(elapsed(1), true), []);
+        assert_eq!(flushed().take_for_older_members(elapsed(24 * HOUR), true), []);
     }
 }

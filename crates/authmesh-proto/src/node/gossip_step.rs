@@ -3,14 +3,15 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::io::{Action, Message, Report};
 use super::log_history::FollowedLogs;
-use super::{
-    Action, Message, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, StatementSource, Work, revocation_of,
-    shared,
-};
+use super::rules::{SafetyRule, SafetyRules};
+use super::shared::{self, Invalidation, SharedState, StatementSource};
+use super::{NodeMachine, revocation_of};
 use crate::commit::{self, InvalidationTarget};
 use crate::gossip::coverage::Logs;
 use crate::gossip::{self, Gossip, NodeData};
+use crate::ident::ChannelId;
 use crate::notice::Notice;
 use crate::statement::{Revocation, Statement};
 use crate::time::Now;
@@ -57,36 +58,62 @@ impl<S: SafetyRules> NodeMachine<S> {
                 gossip::Action::Apply(statement) => self.apply_from_gossip(now, statement, shared),
                 gossip::Action::Merge(revocations) => self.merge_from_gossip(now, revocations, shared),
                 gossip::Action::InvalidateLocally(channel) => {
-                    self.misses.record(channel, now.boot);
+                    self.l2.on_miss(channel, now.boot);
                     self.invalidate_local_values(channel, shared);
                 }
                 gossip::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 gossip::Action::InvalidateIfMissed(channel, loss) => {
-                    self.misses.record(channel, now.boot);
+                    self.l2.on_miss(channel, now.boot);
                     self.on_loss(now, channel, loss, shared);
                 }
                 gossip::Action::Flush(_) if !self.rules.on(SafetyRule::InheritFlags) => {}
-                gossip::Action::Flush(channel) => self.flag_channel(channel),
+                gossip::Action::Flush(channel) => self.flushes.flag_channel(channel, &self.rules, &mut self.outbox),
                 gossip::Action::Evicted(statement) => self.on_evicted(&statement),
-                gossip::Action::Confirmed { id, everywhere } => self.on_confirmed(now, id, everywhere),
-                gossip::Action::CallRoll(member) => self.actions.push_back(Action::Notify(member, Notice::roll_call())),
+                gossip::Action::Confirmed { id, everywhere } => {
+                    self.with_receipts(now, |receipts, cluster, outbox| {
+                        receipts.on_confirmed(id, everywhere, cluster, outbox)
+                    });
+                }
+                gossip::Action::CallRoll(member) => {
+                    self.outbox.tell_driver(Action::Notify(member, Notice::roll_call()))
+                }
                 gossip::Action::Report(event) => {
                     if matches!(event, gossip::Event::Joined(_) | gossip::Event::Left(_)) {
-                        self.registration.register_soon();
-                        self.on_members_changed(now);
+                        self.membership.register_soon();
+                        self.with_receipts(now, |receipts, cluster, outbox| {
+                            receipts.on_members_changed(cluster, outbox)
+                        });
                     }
-                    self.actions.push_back(Action::Report(Report::Gossip(event)));
+                    self.outbox.report(Report::Gossip(event));
                 }
             }
         }
     }
 
+    /// Makes up for statements that gossip cannot supply. Without Redis, they have not reached this node's L2 either.
+    fn invalidate_local_values(&mut self, channel: ChannelId, shared: &impl SharedState) {
+        shared.invalidate(Invalidation::Channel(channel));
+        if !self.config.shares_log && self.rules.on(SafetyRule::FlushPrivateL2) {
+            self.flushes.flag_channel(channel, &self.rules, &mut self.outbox);
+        }
+    }
+
+    /// Gossip cannot supply this statement any more, and the log lacks it.
+    fn on_evicted(&mut self, statement: &Statement) {
+        // A new member needs the flag even if this node goes on committing the statement.
+        if let Some(target) = InvalidationTarget::of(&statement.body) {
+            self.flushes.flag_target(target, &self.rules, &mut self.outbox);
+        }
+        self.outbox.report(Report::Evicted(statement.id));
+        self.outbox.tell_commits(commit::Input::Abandoned(statement.id));
+    }
+
     fn merge_from_gossip(&mut self, now: Now, mut revocations: Vec<Revocation>, shared: &impl SharedState) {
         self.read_members_clocks(now, shared);
         // If no second clock confirms the time, this schedules a later check for expired revocations.
-        self.note_unchecked_revocations();
-        self.note_received(&revocations, shared);
-        let expiry_cutoff = self.expiry_cutoff(now);
+        self.expiry.note_unchecked_revocations();
+        self.startup.note_received(&revocations, shared);
+        let expiry_cutoff = self.expiry.cutoff(now);
         revocations.retain(|revocation| revocation.expires >= expiry_cutoff);
 
         let mut new_buckets = Vec::new();
@@ -110,13 +137,12 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         // Gossip must learn which buckets have changed.
         for (channel, bucket) in new_buckets {
-            self.work
-                .push_back(Work::Gossip(gossip::Input::Merged(channel, bucket)));
+            self.outbox.tell_gossip(gossip::Input::Merged(channel, bucket));
         }
     }
 
     fn send(&mut self, message: Message) {
-        self.actions.push_back(Action::Send(message));
+        self.outbox.tell_driver(Action::Send(message));
     }
 
     /// Applies a statement from gossip. The log may not have it yet. If no other node commits it, this one does.
@@ -125,10 +151,10 @@ impl<S: SafetyRules> NodeMachine<S> {
         if let Some(entry_or_tag) = InvalidationTarget::of(&statement.body)
             .filter(|_| may_commit && self.rules.on(SafetyRule::ApplyAgainFromLog))
         {
-            self.unpositioned.add(entry_or_tag);
+            self.l2.on_unpositioned(entry_or_tag);
         }
-        if !self.is_expired(now, &statement) {
-            self.note_received(revocation_of(&statement), shared);
+        if !self.expiry.is_expired(now, &statement) {
+            self.startup.note_received(revocation_of(&statement), shared);
             shared.applies(&statement, StatementSource::Gossip);
             let log_position = None;
             let is_restated = false;
@@ -137,17 +163,22 @@ impl<S: SafetyRules> NodeMachine<S> {
         if !may_commit {
             return self.forward_to_gossip(gossip::Input::Logged(statement));
         }
+
         let wait = if self.config.shares_log {
             commit_wait(shared.random())
         } else {
             Duration::ZERO
         };
-        let may_predate_start = self.may_have_skipped(now, &statement.id.origin);
-        self.work.push_back(Work::Commit(commit::Input::Received {
+        let caught_up_at = self
+            .gossip
+            .as_ref()
+            .and_then(|gossip| gossip.caught_up_at(&statement.id.origin));
+        let may_predate_start = self.searches.may_have_skipped(now, caught_up_at);
+        self.outbox.tell_commits(commit::Input::Received {
             statement,
             wait,
             may_predate_start,
-        }));
+        });
     }
 }
 

@@ -93,7 +93,7 @@ pub enum Call {
     Members,
     /// Remove the registration of a member that has stopped or was removed. Response: [`CallResult::Done`].
     Forget(Origin),
-    /// Publish this node's statistics, with the flag [`is_writing_back`](super::NodeMachine::is_writing_back).
+    /// Publish this node's statistics, with the flag that the machine's `is_writing_back` returns.
     /// Response: [`CallResult::Done`].
     PublishFlag,
     /// Read which nodes have set that flag. Response: [`CallResult::Writers`].

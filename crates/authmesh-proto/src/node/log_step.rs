@@ -1,13 +1,16 @@
 //! Runs the log reader: applies the statements of the logs, and tells gossip what the logs prove.
 
-use super::calls::CallPurpose;
-use super::{
-    Action, Call, Invalidation, NodeMachine, Report, SafetyRule, SafetyRules, SharedState, StatementSource, Work,
-    revocation_of, shared, tables,
-};
+use super::clock::elapsed;
+use super::io::{Call, Report};
+use super::lease::LossResponse;
+use super::purpose::{CallPurpose, ReadPurpose};
+use super::rules::{SafetyRule, SafetyRules};
+use super::shared::{self, Invalidation, SharedState, StatementSource};
+use super::{NodeMachine, revocation_of, tables};
 use crate::commit;
-use crate::gossip::{self, InvalidationId};
+use crate::gossip::{self, InvalidationId, Loss};
 use crate::ident::{ChannelId, Epoch, Position, StatementId};
+use crate::log::Head;
 use crate::log_reader::{self, Continuity};
 use crate::revocations::bucket_of;
 use crate::statement::{Statement, StatementBody};
@@ -27,7 +30,7 @@ impl<S: SafetyRules> NodeMachine<S> {
                 log_reader::Action::Apply(statement, epoch, position) => {
                     let is_stored = log_only_id.take() != Some(statement.id);
                     self.apply_from_log(now, &statement, is_stored, (epoch, position), shared);
-                    super::tag_history::witness(&statement, position, shared);
+                    tables::witness(&statement, position, shared);
                 }
                 log_reader::Action::NoteLogOnly(id) => log_only_id = Some(id),
                 log_reader::Action::NoteFlush(channel, head) => {
@@ -38,23 +41,29 @@ impl<S: SafetyRules> NodeMachine<S> {
                 log_reader::Action::InvalidateAfterLoss(channel) => {
                     self.invalidate_if_missed(now, Invalidation::LostChannel(channel), shared);
                 }
-                log_reader::Action::ReadHeads => self.queue_call(Call::Heads, CallPurpose::Heads),
-                log_reader::Action::ReadLog(channel, from) => self.read_log(channel, from),
-                log_reader::Action::Load(channel) => self.read_table(channel, tables::ReadPurpose::Load, shared),
-                log_reader::Action::Recommit(channel) => self.recommit(channel),
+                log_reader::Action::ReadHeads => self.outbox.queue_call(Call::Heads, CallPurpose::Heads),
+                log_reader::Action::ReadLog(channel, from) => {
+                    self.outbox
+                        .queue_call(Call::Log(channel, from), CallPurpose::ReadLog(channel));
+                }
+                log_reader::Action::Load(channel) => {
+                    self.tables.read(channel, ReadPurpose::Load, shared, &mut self.outbox)
+                }
+                log_reader::Action::Recommit(channel) => self.tables.recommit(channel, &mut self.outbox),
                 log_reader::Action::StartEpoch(channel, expected) => {
-                    self.queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
+                    self.outbox
+                        .queue_call(Call::StartEpoch(channel, expected), CallPurpose::StartEpoch(channel));
                 }
                 log_reader::Action::Report(event) => {
                     self.on_log_reader_event(now, event, shared);
-                    self.actions.push_back(Action::Report(Report::Log(event)));
+                    self.outbox.report(Report::Log(event));
                 }
             }
         }
 
-        if self.logs_loaded_at.is_none() && self.log_reader.loaded() {
-            self.logs_loaded_at = Some(now.boot);
-            self.work.push_back(Work::Gossip(gossip::Input::LogsLoaded));
+        if !self.searches.are_logs_loaded() && self.log_reader.loaded() {
+            self.searches.on_logs_loaded(now);
+            self.outbox.tell_gossip(gossip::Input::LogsLoaded);
         }
         self.forward_proof(now);
     }
@@ -82,11 +91,13 @@ impl<S: SafetyRules> NodeMachine<S> {
             _ => gossip::Input::ChannelInvalidated(channel, InvalidationId(head.position.nonce.0)),
         });
 
-        self.on_entries_skipped(now, channel);
-        self.work
-            .push_back(Work::Commit(commit::Input::Adopted(channel, continuity)));
+        if self.searches.on_entries_skipped(now) {
+            self.commits.require_search(channel);
+        }
+        self.outbox.tell_commits(commit::Input::Adopted(channel, continuity));
         if continuity == Continuity::Lost && self.rules.on(SafetyRule::RepeatLostFlushes) {
-            self.flush_again(shared.elapsed(now), channel);
+            self.flushes
+                .repeat_recent(elapsed(now, shared), channel, &self.rules, &mut self.outbox);
         }
     }
 
@@ -103,7 +114,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let id = statement.id;
         // A restatement is already in force, and was committed again because Redis lacked it.
         let is_restated = id.counter == StatementId::RESTATED;
-        let is_expired = self.is_expired(now, statement);
+        let is_expired = self.expiry.is_expired(now, statement);
         // Outside of tests, this is always true: a statement that gossip has delivered is applied again.
         let should_apply = self.rules.on(SafetyRule::ApplyAgainFromLog)
             || id.origin == self.origin
@@ -121,7 +132,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         }
 
         if should_apply && !is_expired {
-            self.note_received(revocation_of(statement), shared);
+            self.startup.note_received(revocation_of(statement), shared);
             // `applies` only notifies observers. `shared::apply` makes the change.
             shared.applies(statement, StatementSource::Log);
             if let Some(invalidation) = shared::apply(now, &statement.body, Some(log_position), is_restated, shared) {
@@ -129,64 +140,128 @@ impl<S: SafetyRules> NodeMachine<S> {
             }
         }
 
-        if matches!(&statement.body, StatementBody::Revocation(revocation) if revocation.kind.is_about_tokens()) {
-            self.queue_confirmation(&id);
+        let revokes_tokens = revocation_of(statement).is_some_and(|revocation| revocation.kind.is_about_tokens());
+        if revokes_tokens && !self.gossip.as_ref().is_some_and(|gossip| gossip.reaches(&id.origin)) {
+            self.receipts.queue_notice(&id);
         }
         if self.gossip.is_some() || id.origin == self.origin {
-            self.work
-                .push_back(Work::Commit(commit::Input::SeenInLog { id, is_stored }));
+            self.outbox.tell_commits(commit::Input::SeenInLog { id, is_stored });
+        }
+    }
+}
+
+// Logs that lack statements, because Redis has lost them or a node has dropped them.
+impl<S: SafetyRules> NodeMachine<S> {
+    /// Handles a flush that the log reader has read.
+    fn on_flush(&mut self, now: Now, channel: ChannelId, head: &Head, shared: &impl SharedState) {
+        let id = InvalidationId(head.position.nonce.0);
+        match id.loss().unwrap_or(Loss::Writes) {
+            Loss::Flush { by, number } if by == self.origin.into() => {
+                self.on_own_flush(now, channel, number, head, shared)
+            }
+            loss => {
+                if let Loss::Flush { by, .. } = loss
+                    && let Some(member) = self.gossip.as_ref().and_then(|gossip| gossip.member_with(by))
+                {
+                    self.commits.stop_deferring(member, channel);
+                }
+                self.on_loss(now, channel, loss, shared);
+                self.forward_to_gossip(gossip::Input::ChannelInvalidated(channel, id));
+            }
         }
     }
 
+    fn on_own_flush(&mut self, now: Now, channel: ChannelId, number: u64, head: &Head, shared: &impl SharedState) {
+        let Some(flushed) = self
+            .flushes
+            .on_read_back(elapsed(now, shared), channel, number, head, shared)
+        else {
+            return;
+        };
+        if flushed.needs_audit {
+            self.tables.read(channel, ReadPurpose::Audit, shared, &mut self.outbox);
+        }
+
+        self.start_epochs_for_older_members(now, shared);
+        // An older member may have registered since the last read.
+        self.membership.request_read();
+    }
+
+    pub(super) fn start_epochs_for_older_members(&mut self, now: Now, shared: &impl SharedState) {
+        let is_reached = |member| self.gossip.as_ref().is_some_and(|gossip| gossip.is_up(&member));
+        let has_unreached = self.rules.on(SafetyRule::EpochsForOlderMembers)
+            && self
+                .membership
+                .roster()
+                .older_members()
+                .any(|member| member != self.origin && !is_reached(member));
+
+        for channel in self.flushes.take_for_older_members(elapsed(now, shared), has_unreached) {
+            self.invalidate_channel(channel, shared);
+        }
+    }
+
+    /// Handles a loss that the log shows, or that a member has relayed.
+    pub(super) fn on_loss(&mut self, now: Now, channel: ChannelId, loss: Loss, shared: &impl SharedState) {
+        let invalidation = Invalidation::LostChannel(channel);
+        let is_in_view = |node| self.gossip.as_ref().is_some_and(|gossip| gossip.has_member_with(node));
+        match LossResponse::to(loss, self.origin, is_in_view, &self.rules) {
+            LossResponse::Keep => {}
+            LossResponse::Invalidate => shared.invalidate(invalidation),
+            LossResponse::InvalidateIfMissed => self.invalidate_if_missed(now, invalidation, shared),
+        }
+    }
+
+    /// Invalidates entries. An invalidation that is needed only if a statement was lost waits for the members.
+    pub(super) fn invalidate_if_missed(&mut self, now: Now, invalidation: Invalidation, shared: &impl SharedState) {
+        let is_loss = matches!(invalidation, Invalidation::LostChannel(_) | Invalidation::LostTag(_));
+        let Some(gossip) = self.gossip.as_mut().filter(|gossip| is_loss && gossip.polls_members()) else {
+            return shared.invalidate(invalidation);
+        };
+
+        gossip.speed_up(now.boot);
+        self.lease.defer(now, invalidation, self.log_reader.proven());
+    }
+
+    pub(super) fn resolve_deferred_invalidations(&mut self, now: Now, shared: &impl SharedState) {
+        let Some(gossip) = &self.gossip else { return };
+        let have_all_responded = |since, last_proof| {
+            !self.rules.on(SafetyRule::AnswersAfterLoss) || gossip.has_evidence_of_all(since, last_proof)
+        };
+        self.lease.resolve_deferred(now, have_all_responded, shared);
+    }
+}
+
+// What gossip learns from the logs.
+impl<S: SafetyRules> NodeMachine<S> {
     /// Forwards an input from the log to gossip, unless the log is private to this node.
     pub(super) fn forward_to_gossip(&mut self, input: gossip::Input) {
         if self.config.shares_log && self.gossip.is_some() && self.rules.on(SafetyRule::ChangesBeforeProof) {
-            self.work.push_back(Work::Gossip(input));
+            self.outbox.tell_gossip(input);
         }
-    }
-
-    pub(super) fn dirty_channels(&self) -> impl Iterator<Item = ChannelId> + '_ {
-        self.log_reader
-            .ids()
-            .filter(|channel| self.log_reader.is_dirty(*channel))
     }
 
     pub(super) fn forward_unlogged_channels(&mut self) {
-        if !self.config.shares_log || self.gossip.is_none() {
-            return;
+        if self.config.shares_log && self.gossip.is_some() {
+            let dirty = self.log_reader.dirty_channels();
+            self.gossip_feed
+                .forward_unlogged(dirty, self.flushes.flagged(), &mut self.outbox);
         }
-        let forwarded = &self.forwarded_channels;
-        if self.dirty_channels().eq(forwarded.dirty.iter().copied())
-            && self.flushes.flagged().eq(forwarded.flagged.iter().copied())
-        {
-            return;
-        }
-
-        self.forwarded_channels = gossip::UnloggedChannels {
-            dirty: self.dirty_channels().collect(),
-            flagged: self.flushes.flagged().collect(),
-        };
-        self.work
-            .push_back(Work::Gossip(gossip::Input::Unlogged(self.forwarded_channels.clone())));
     }
 
     /// Forwards the log reader's proof to gossip, after all inputs that the proof relies on.
     pub(super) fn forward_proof(&mut self, now: Now) {
-        if !self.config.shares_log || self.gossip.is_none() {
+        let Some(gossip) = self.gossip.as_ref().filter(|_| self.config.shares_log) else {
             return;
-        }
-        let proven = self
-            .log_reader
-            .proven()
-            .filter(|_| self.log_reader.loaded() && self.writer_check.has_passed());
-        if proven > self.forwarded_proof_time {
-            self.forwarded_proof_time = proven;
-            self.work
-                .extend(proven.map(|at| Work::Gossip(gossip::Input::Proven(at))));
-            // A drop needs a fresh proof, and the periodic reads alone would delay it by up to two periods.
-            if self.gossip.as_ref().is_some_and(|gossip| gossip.is_drop_due(now.boot)) {
-                self.request_members(None);
-            }
+        };
+        let is_complete = |_: &_| self.log_reader.loaded() && self.startup.has_passed_writers();
+        let Some(proven) = self.log_reader.proven().filter(is_complete) else {
+            return;
+        };
+
+        // A drop needs a fresh proof, and the periodic reads alone would delay it by up to two periods.
+        if self.gossip_feed.forward_proof(proven, &mut self.outbox) && gossip.is_drop_due(now.boot) {
+            self.membership.request_read();
         }
     }
 }

@@ -3,16 +3,18 @@
 //! values from L2.
 
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
+use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
-use super::calls::CallPurpose;
-use super::{Call, NodeMachine, SafetyRules, SharedState, tag_history};
+use super::config::NodeConfig;
+use super::io::Call;
+use super::outbox::Outbox;
+use super::purpose::{CallPurpose, Window};
 use crate::commit::Commits;
-use crate::ident::{ChannelId, Origin, Position, StreamId};
+use crate::ident::{ChannelId, Position};
 use crate::log::Head;
-use crate::log_reader::OpenedEntry;
-use crate::time::Now;
+use crate::log_reader::{LogReader, OpenedEntry};
+use crate::time::{Moment, Now};
 
 /// The statements that a busy cluster gossips are all near the end of its long logs. So a search goes back in steps, for
 /// as long as it lacks a statement. The last step reaches [`lookback`](crate::commit::CommitConfig::lookback).
@@ -20,81 +22,147 @@ const LOOKBACK_SECONDS: [u64; 4] = [20, 160, 320, 640];
 /// Each page keeps Redis and this node busy for milliseconds, and requests wait behind it.
 const MAX_RUNNING_SEARCHES: usize = 2;
 
-#[derive(Debug, Clone, Default, Hash)]
+#[derive(Debug, Clone)]
 pub(super) struct Searches {
+    shares_log: bool,
+    lookback: Duration,
+    started: Moment,
+    /// When the log reader last loaded a table. `None` until it has a watermark in every channel.
+    logs_loaded_at: Option<Moment>,
     running: usize,
     queued: BTreeSet<ChannelId>,
     /// The channels that wait for Redis, because they are not loaded yet or a read has failed.
     postponed: BTreeSet<ChannelId>,
 }
 
-/// The part of a log that one step of a search reads.
-#[derive(Debug, Clone, Copy, Hash)]
-pub(super) struct Window {
-    channel: ChannelId,
-    step: usize,
-    start: StreamId,
-    /// The start of the previous step. `None`: the window ends at the watermark.
-    end: Option<StreamId>,
-    is_last: bool,
-}
+// Which statements need a search.
+impl Searches {
+    pub(super) const fn new(config: &NodeConfig, now: Moment) -> Self {
+        Self {
+            shares_log: config.shares_log,
+            lookback: config.commit.lookback,
+            started: now,
+            logs_loaded_at: None,
+            running: 0,
+            queued: BTreeSet::new(),
+            postponed: BTreeSet::new(),
+        }
+    }
 
-impl<S: SafetyRules> NodeMachine<S> {
+    pub(super) const fn are_logs_loaded(&self) -> bool {
+        self.logs_loaded_at.is_some()
+    }
+
+    pub(super) const fn on_logs_loaded(&mut self, now: Now) {
+        self.logs_loaded_at = Some(now.boot);
+    }
+
     /// Whether a statement that arrives now may precede the part of the log that this node has read. It cannot if the
     /// node has caught up with the statement's origin since it loaded the logs.
-    pub(super) fn may_have_skipped(&self, now: Now, origin: &Origin) -> bool {
-        let caught_up_at = self.gossip.as_ref().and_then(|gossip| gossip.caught_up_at(origin));
+    pub(super) fn may_have_skipped(&self, now: Now, caught_up_at: Option<Moment>) -> bool {
         let has_older_statements = self.logs_loaded_at.is_some() && caught_up_at > self.logs_loaded_at;
         self.may_search(now) && !has_older_statements
     }
 
-    /// Call this when the log reader has loaded a channel's table again.
-    pub(super) fn on_entries_skipped(&mut self, now: Now, channel: ChannelId) {
+    /// Call this when the log reader has loaded a channel's table again. Returns whether the channel needs a search.
+    pub(super) fn on_entries_skipped(&mut self, now: Now) -> bool {
         self.logs_loaded_at = self.logs_loaded_at.and(Some(now.boot));
-        if self.may_search(now) {
-            self.commits.require_search(channel);
-        }
+        self.may_search(now)
     }
 
     fn may_search(&self, now: Now) -> bool {
         let since_load = now.boot.since(self.logs_loaded_at.unwrap_or(self.started));
-        self.config.shares_log && since_load < self.config.commit.lookback
+        self.shares_log && since_load < self.lookback
     }
 
-    pub(super) fn queue_search(&mut self, channel: ChannelId) {
-        self.searches.queued.insert(channel);
-        self.start_searches();
+    pub(super) fn hash_state(&self, hasher: &mut impl Hasher) {
+        (self.running, &self.queued, &self.postponed).hash(hasher);
+    }
+}
+
+// Which pages of the logs to read.
+impl Searches {
+    pub(super) fn queue(&mut self, channel: ChannelId, log_reader: &LogReader, commits: &Commits, outbox: &mut Outbox) {
+        self.queued.insert(channel);
+        self.start_queued(log_reader, commits, outbox);
     }
 
     /// Call this when Redis has responded.
-    pub(super) fn resume_searches(&mut self) {
-        self.searches.queued.append(&mut self.searches.postponed);
-        self.start_searches();
+    pub(super) fn resume(&mut self, log_reader: &LogReader, commits: &Commits, outbox: &mut Outbox) {
+        self.queued.append(&mut self.postponed);
+        self.start_queued(log_reader, commits, outbox);
     }
 
-    fn start_searches(&mut self) {
-        while self.searches.running < MAX_RUNNING_SEARCHES
-            && let Some(channel) = self.searches.queued.pop_first()
+    pub(super) fn on_page_failed(
+        &mut self,
+        window: Window,
+        log_reader: &LogReader,
+        commits: &Commits,
+        outbox: &mut Outbox,
+    ) {
+        self.postponed.insert(window.channel);
+        self.end_page(log_reader, commits, outbox);
+    }
+
+    /// Goes on while a statement is missing. `next_page` follows the page that was just read.
+    pub(super) fn read_on(
+        &mut self,
+        window: Window,
+        next_page: Option<Position>,
+        watermark: &Head,
+        commits: &Commits,
+        outbox: &mut Outbox,
+    ) {
+        match next_page.filter(|from| window.end.is_none_or(|end| from.id < end)) {
+            _ if !commits.has_unfound(window.channel) => {}
+            Some(from) => self.read_page(window, from, outbox),
+            None if window.is_last => {}
+            None => self.read_window(window.channel, watermark, Some(window), commits, outbox),
+        }
+    }
+
+    /// Call this after [`Searches::read_on`].
+    pub(super) fn end_page(&mut self, log_reader: &LogReader, commits: &Commits, outbox: &mut Outbox) {
+        self.running -= 1;
+        self.start_queued(log_reader, commits, outbox);
+    }
+
+    pub(super) const fn is_running(&self) -> bool {
+        self.running > 0
+    }
+
+    fn start_queued(&mut self, log_reader: &LogReader, commits: &Commits, outbox: &mut Outbox) {
+        while self.running < MAX_RUNNING_SEARCHES
+            && let Some(channel) = self.queued.pop_first()
         {
-            match self.log_reader.watermark(channel) {
+            match log_reader.watermark(channel) {
                 None => {
-                    self.searches.postponed.insert(channel);
+                    self.postponed.insert(channel);
                 }
-                Some(watermark) if self.commits.has_unfound(channel) => self.read_window(channel, &watermark, None),
+                Some(watermark) if commits.has_unfound(channel) => {
+                    self.read_window(channel, &watermark, None, commits, outbox)
+                }
                 Some(_) => {}
             }
         }
     }
 
-    fn read_window(&mut self, channel: ChannelId, watermark: &Head, previous: Option<Window>) {
+    fn read_window(
+        &mut self,
+        channel: ChannelId,
+        watermark: &Head,
+        previous: Option<Window>,
+        commits: &Commits,
+        outbox: &mut Outbox,
+    ) {
         let step = previous.map_or(0, |previous| previous.step + 1);
         let lookback = LOOKBACK_SECONDS
             .get(step)
             .map(|seconds| Duration::from_secs(*seconds))
-            .filter(|lookback| *lookback < self.config.commit.lookback);
+            .filter(|lookback| *lookback < self.lookback);
         let start = match lookback {
             Some(lookback) => Commits::position_before(watermark, lookback),
-            None => self.commits.search_start(watermark),
+            None => commits.search_start(watermark),
         };
 
         let window = Window {
@@ -104,60 +172,118 @@ impl<S: SafetyRules> NodeMachine<S> {
             end: previous.map(|previous| previous.start),
             is_last: lookback.is_none(),
         };
-        self.read_page(window, start);
+        self.read_page(window, start, outbox);
     }
 
-    fn read_page(&mut self, window: Window, from: Position) {
-        self.searches.running += 1;
-        self.queue_call(Call::Log(window.channel, from), CallPurpose::Search(window));
+    fn read_page(&mut self, window: Window, from: Position, outbox: &mut Outbox) {
+        self.running += 1;
+        outbox.queue_call(Call::Log(window.channel, from), CallPurpose::Search(window));
+    }
+}
+
+/// Whether no earlier page is worth reading: nothing precedes the log's first entry, and earlier epochs do not count.
+pub(super) fn reaches_start(page: &[OpenedEntry], watermark: &Head) -> bool {
+    let first = page.first();
+    first.is_some_and(|entry| entry.head.previous.is_none() || entry.head.epoch() != watermark.epoch())
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec::Vec;
+
+    use super::*;
+    use crate::commit::{self, CommitConfig};
+    use crate::ident::StatementId;
+    use crate::node::tests::fixtures::*;
+    use crate::statement::{Statement, StatementBody};
+
+    fn searches() -> Searches {
+        Searches::new(&NodeConfig::default(), at(0).boot)
     }
 
-    pub(super) fn on_search_failed(&mut self, window: Window) {
-        self.searches.running -= 1;
-        self.searches.postponed.insert(window.channel);
-        self.start_searches();
-    }
-
-    pub(super) fn on_searched(
-        &mut self,
-        now: Now,
-        window: Window,
-        entries: Vec<OpenedEntry>,
-        shared: &impl SharedState,
-    ) {
-        self.apply_page(now, window, entries, shared);
-        self.searches.running -= 1;
-        self.start_searches();
-        if self.searches.running > 0 {
-            self.commits.extend_searches(shared.elapsed(now));
+    /// Commits that look for one statement in each of the first channels.
+    fn looking_in(channels: usize) -> Commits {
+        let mut commits = Commits::new(CommitConfig::default());
+        for channel in ChannelId::all().take(channels) {
+            let id = StatementId {
+                origin: OTHER,
+                channel,
+                counter: 1,
+            };
+            let received = commit::Input::Received {
+                statement: Statement {
+                    id,
+                    body: StatementBody::KeyInvalidation(ENTRY),
+                },
+                wait: Duration::from_secs(1),
+                may_predate_start: true,
+            };
+            commits.handle(at(0).boot, received);
         }
+        commits.tick(at(1).boot);
+        commits
     }
 
-    /// Applies the pending statements among a page of entries, and goes on while one is missing.
-    fn apply_page(&mut self, now: Now, mut window: Window, entries: Vec<OpenedEntry>, shared: &impl SharedState) {
-        let Some(watermark) = self.log_reader.watermark(window.channel) else {
-            return;
-        };
-        // Nothing precedes the log's first entry, and earlier epochs do not count.
-        window.is_last |= entries
-            .first()
-            .is_some_and(|entry| entry.head.previous.is_none() || entry.head.epoch() != watermark.epoch());
+    fn windows(act: impl FnOnce(&mut Outbox)) -> Vec<Window> {
+        let purposes = sent(act).purposes.into_iter();
+        purposes
+            .filter_map(|purpose| {
+                if let CallPurpose::Search(window) = purpose {
+                    Some(window)
+                } else {
+                    None
+                }
+            })
+            .collect()
+    }
 
-        let (statements, next_page) = self.commits.find_pending(entries, &watermark);
-        for (statement, is_stored) in statements {
-            let log_position = tag_history::known_position(&statement, &watermark, shared)
-                .filter(|_| is_stored)
-                .unwrap_or((watermark.epoch(), watermark.position));
-            self.apply_from_log(now, &statement, is_stored, log_position, shared);
-        }
-        // The commits learn of these statements through the queue of work.
-        self.drain_work(now, shared);
+    #[test]
+    fn a_statement_may_be_among_the_skipped_entries_until_the_node_has_caught_up_with_its_origin() {
+        let mut searches = searches();
+        searches.on_logs_loaded(at(10));
+        assert!(searches.may_have_skipped(at(20), Some(at(9).boot)));
+        assert!(!searches.may_have_skipped(at(20), Some(at(11).boot)));
+    }
 
-        match next_page.filter(|from| window.end.is_none_or(|end| from.id < end)) {
-            _ if !self.commits.has_unfound(window.channel) => {}
-            Some(from) => self.read_page(window, from),
-            None if window.is_last => {}
-            None => self.read_window(window.channel, &watermark, Some(window)),
+    #[test]
+    fn nothing_is_searched_twenty_minutes_after_the_last_load() {
+        let mut searches = searches();
+        searches.on_logs_loaded(at(0));
+        assert!(!searches.may_have_skipped(at(1200), None));
+        assert!(searches.on_entries_skipped(at(1200)));
+    }
+
+    #[test]
+    fn a_search_goes_back_in_steps() {
+        let (mut searches, logs, commits) = (searches(), loaded_logs(head(NOON), at(0)), looking_in(1));
+        let mut next = windows(|outbox| searches.queue(CHANNEL, &logs, &commits, outbox)).pop();
+        let mut lookbacks = Vec::new();
+        while let Some(window) = next {
+            lookbacks.push(NOON - window.start.millis / 1000);
+            next = windows(|outbox| searches.read_on(window, None, &head(NOON), &commits, outbox)).pop();
         }
+        assert_eq!(lookbacks, [20, 160, 320, 640, 1200]);
+    }
+
+    #[test]
+    fn two_channels_are_searched_at_a_time() {
+        let (mut searches, logs, commits) = (searches(), loaded_logs(head(NOON), at(0)), looking_in(3));
+        let channels = ChannelId::all().take(3);
+        assert_eq!(
+            windows(|outbox| channels.for_each(|id| searches.queue(id, &logs, &commits, outbox))).len(),
+            2
+        );
+        assert_eq!(windows(|outbox| searches.end_page(&logs, &commits, outbox)).len(), 1);
+    }
+
+    #[test]
+    fn a_failed_search_waits_until_redis_responds() {
+        let (mut searches, logs, commits) = (searches(), loaded_logs(head(NOON), at(0)), looking_in(1));
+        let window = windows(|outbox| searches.queue(CHANNEL, &logs, &commits, outbox))[0];
+        assert_eq!(
+            windows(|outbox| searches.on_page_failed(window, &logs, &commits, outbox)).len(),
+            0
+        );
+        assert_eq!(windows(|outbox| searches.resume(&logs, &commits, outbox)).len(), 1);
     }
 }

@@ -1,9 +1,6 @@
 //! Limits the invalidated tags in the revocation table, so that they never take the room of a revocation.
 
-use super::{NodeMachine, SafetyRules, SharedState};
-use crate::announced::SEPARATE_INVALIDATIONS;
-use crate::ident::ScopeId;
-use crate::time::Now;
+use super::shared::SharedState;
 
 /// A limit beyond which a node invalidates no new tag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,29 +11,41 @@ pub enum TagLimit {
     Shared,
 }
 
-impl<S: SafetyRules> NodeMachine<S> {
-    /// Whether a tag may be invalidated. If not, the caller clears the tag's namespace, which always fits.
-    #[must_use]
-    pub fn has_room_for_tag(&self, now: Now, tag: ScopeId, shared: &impl SharedState) -> bool {
-        shared.read(|table| table.has_tag_invalidation(tag)) || self.reached_tag_limit(now, shared).is_none()
-    }
-
-    /// The limit that leaves no room for a new tag, if there is one.
-    #[must_use]
-    pub fn reached_tag_limit(&self, now: Now, shared: &impl SharedState) -> Option<TagLimit> {
+impl TagLimit {
+    /// The limit that leaves no room for a new tag, if there is one. `has_older_member` says whether any member counts
+    /// tags as revocations.
+    pub(super) fn reached(has_older_member: impl FnOnce() -> bool, shared: &impl SharedState) -> Option<Self> {
         let (tags, total, cap) = shared.read(|table| (table.tag_count(), table.len(), table.cap()));
         if tags >= cap {
-            return Some(TagLimit::Own);
+            return Some(Self::Own);
         }
-        (total >= cap - cap / 10 && self.any_member_counts_tags_as_revocations(now)).then_some(TagLimit::Shared)
+        (total >= cap - cap / 10 && has_older_member()).then_some(Self::Shared)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ident::ScopeId;
+    use crate::node::tests::fixtures::*;
+
+    /// The table's cap is 10.
+    fn limit_with(tags: u8, revocations: u8, has_older_member: bool) -> Option<TagLimit> {
+        let shared = TestState::new();
+        (0..tags).for_each(|number| shared.apply(at(0), tag_invalidation(ScopeId([100 + number; 16])), None));
+        (0..revocations).for_each(|number| shared.apply(at(0), revocation(number, NOON + HOUR), None));
+        TagLimit::reached(|| has_older_member, &shared)
     }
 
-    fn any_member_counts_tags_as_revocations(&self, now: Now) -> bool {
-        // Stale registrations count too, because no member can renew its registration while Redis is down.
-        let mut registered = self.registration.members();
-        registered.any(|member| !self.registration.knows_kind(&member, SEPARATE_INVALIDATIONS))
-            || self
-                .announced_kinds(now)
-                .any(|kinds| !kinds.contains(&SEPARATE_INVALIDATIONS))
+    #[test]
+    fn tags_have_a_limit_of_their_own() {
+        assert_eq!(limit_with(9, 10, false), None);
+        assert_eq!(limit_with(10, 0, false), Some(TagLimit::Own));
+    }
+
+    #[test]
+    fn tags_leave_a_tenth_of_an_older_members_table_free() {
+        assert_eq!(limit_with(4, 4, true), None);
+        assert_eq!(limit_with(4, 5, true), Some(TagLimit::Shared));
     }
 }

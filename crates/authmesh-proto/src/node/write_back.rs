@@ -1,4 +1,4 @@
-//! Keeps a starting node from trusting tables in Redis that still lack revocations.
+//! Tells starting nodes that a table in Redis still lacks revocations that this node has.
 //!
 //! A table lacks revocations after Redis has lost data, and while its hash slot is open. Its digest does not show that.
 //! A *writer*, which is a node that has such revocations, therefore sets a flag in Redis until it has written them. A
@@ -7,210 +7,213 @@
 //! Waiting for every open slot instead would also block starts while no revocation is pending. Committing to an open
 //! slot with two single-key scripts would let the table differ from the log's digest, which nodes treat as damage.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::calls::CallPurpose;
-use super::io::{Call, Writer};
-use super::{NodeMachine, SafetyRule, SafetyRules};
-use crate::gossip::Gossip;
-use crate::log_reader;
+use super::clock::Elapsed;
+use super::io::Call;
+use super::outbox::Outbox;
+use super::purpose::CallPurpose;
+use super::rules::{SafetyRule, SafetyRules};
 use crate::time::{Moment, Now};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A writer whose flag has not been renewed for this long is considered dead. The previous release may renew its flag
-/// only every 10 s.
-pub const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
+/// How often a writer checks whether it is done.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a writer renews its flag, which shows that it is alive, and restores a flag that Redis has lost.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Clears the flag if a repair goes on without writing, for example because a log entry cannot be applied. Longer than
 /// the 10 s after which a failed write-back is retried.
 const MAX_WRITE_PAUSE: Duration = Duration::from_secs(30);
 
-/// This node's flag. Its timers use the clock of [`SharedState::elapsed`](super::SharedState::elapsed).
 #[derive(Debug, Clone, Default)]
 pub(super) struct WriterFlag {
+    shares_log: bool,
     /// `None`: the flag is clear. Failed attempts count too, because the table then still lacks the revocation.
     last_write_at: Option<Moment>,
     /// Whether the last call that ended has tried to set the flag.
     is_announced: bool,
     in_flight: bool,
     /// When to check whether the flag is still needed. `None`: it is clear in Redis.
-    next_check: Option<Moment>,
-    next_renewal: Moment,
+    next_check: Option<Elapsed>,
+    next_renewal: Elapsed,
     /// Write-backs that wait for the first attempt to set the flag.
     held_calls: Vec<(Call, CallPurpose)>,
 }
 
-/// The progress of a starting node's check for writers.
-#[derive(Debug, Clone, Default)]
-pub(super) enum WriterCheck {
-    /// The node has not read all tables yet.
-    #[default]
-    Loading,
-    Polling {
-        /// [`Moment::NEVER`] while a read is in flight.
-        next_read: Moment,
-        /// The flags of the last read, each with the time at which this node first saw it.
-        writers: BTreeMap<Writer, Moment>,
-    },
-    /// No writer was left at this time. Only a later read of the logs includes the last writes.
-    CatchingUp(Moment),
-    Passed,
-}
-
-impl WriterCheck {
-    pub(super) const fn has_passed(&self) -> bool {
-        matches!(self, Self::Passed)
+impl WriterFlag {
+    pub(super) fn new(shares_log: bool) -> Self {
+        Self {
+            shares_log,
+            ..Self::default()
+        }
     }
-}
 
-// The writer's side.
-impl<S: SafetyRules> NodeMachine<S> {
-    /// The flag for [`Call::PublishFlag`]: whether this node has revocations that a table in Redis may lack.
-    #[must_use]
-    pub const fn is_writing_back(&self) -> bool {
-        self.writer_flag.last_write_at.is_some()
+    pub(super) const fn is_set(&self) -> bool {
+        self.last_write_at.is_some()
+    }
+
+    /// When to call [`WriterFlag::update`].
+    pub(super) fn poll_timeout(&self) -> Elapsed {
+        self.next_check.filter(|_| !self.in_flight).unwrap_or(Elapsed::NEVER)
+    }
+
+    /// A commit has reached only the log, because the table's hash slot is open.
+    pub(super) fn on_log_only(&mut self, now: Now, rules: &impl SafetyRules) {
+        if rules.on(SafetyRule::FlagOpenSlots) {
+            self.set(now);
+        }
     }
 
     /// Sets the flag, or keeps it set, because a table lacks a revocation.
-    pub(super) fn raise_flag(&mut self, now: Now, rule: SafetyRule) {
-        let flag = &mut self.writer_flag;
-        if self.config.shares_log && self.rules.on(rule) && flag.last_write_at.replace(now.boot).is_none() {
-            flag.next_check = Some(Moment::ORIGIN);
-            flag.next_renewal = Moment::ORIGIN;
+    fn set(&mut self, now: Now) {
+        if self.shares_log && self.last_write_at.replace(now.boot).is_none() {
+            self.next_check = Some(Elapsed::ORIGIN);
+            self.next_renewal = Elapsed::ORIGIN;
         }
     }
 
     /// Makes a call. If it is a write-back, the flag is set first. The call goes ahead even if that fails.
-    pub(super) fn call_after_flag(&mut self, now: Now, call: Call, purpose: CallPurpose) {
+    /// `is_repairing` says whether the log reader is repairing a channel.
+    pub(super) fn call_after_flag(
+        &mut self,
+        now: Now,
+        call: Call,
+        purpose: CallPurpose,
+        is_repairing: impl FnOnce() -> bool,
+        rules: &impl SafetyRules,
+        outbox: &mut Outbox,
+    ) {
         let Call::Commit { has_log_only_entry, .. } = call else {
-            return self.call(now, call, purpose);
+            return outbox.call(now, call, purpose);
         };
+
         // Every kind of entry counts, because an old lifetime guarantee releases a node that waits for its cluster.
-        let is_write_back = matches!(purpose, CallPurpose::Repair(..)) && self.log_reader.is_repairing();
+        let is_write_back = matches!(purpose, CallPurpose::Repair(..)) && is_repairing();
         if has_log_only_entry {
-            self.raise_flag(now, SafetyRule::FlagOpenSlots);
-        } else if is_write_back {
-            self.raise_flag(now, SafetyRule::FlagWriteBacks);
+            self.on_log_only(now, rules);
+        } else if is_write_back && rules.on(SafetyRule::FlagWriteBacks) {
+            self.set(now);
         }
-        if is_write_back && self.is_writing_back() && !self.writer_flag.is_announced {
-            self.writer_flag.held_calls.push((call, purpose));
+
+        if is_write_back && self.is_set() && !self.is_announced {
+            self.held_calls.push((call, purpose));
         } else {
-            self.call(now, call, purpose);
+            outbox.call(now, call, purpose);
         }
     }
 
-    /// Sets, renews or clears the flag in Redis, if that is due.
-    pub(super) fn update_flag(&mut self, now: Now, at: Moment) {
-        let flag = &mut self.writer_flag;
-        if flag.in_flight || flag.next_check.is_none_or(|due| at < due) {
+    /// Sets, renews or clears the flag in Redis, if that is due. `is_writing` says whether a repair or a commit is still
+    /// at work on a table.
+    pub(super) fn update(&mut self, now: Now, at: Elapsed, is_writing: impl FnOnce() -> bool, outbox: &mut Outbox) {
+        if self.in_flight || self.next_check.is_none_or(|due| at < due) {
             return;
         }
-        let has_work = !flag.held_calls.is_empty() || self.log_reader.is_repairing() || self.commits.has_log_only();
-        flag.last_write_at = flag
+
+        let has_work = !self.held_calls.is_empty() || is_writing();
+        self.last_write_at = self
             .last_write_at
             .filter(|last| has_work && now.boot.since(*last) < MAX_WRITE_PAUSE);
-        flag.next_check = Some(at.plus(POLL_INTERVAL));
-        let is_set = flag.last_write_at.is_some();
-        if is_set != flag.is_announced || at >= flag.next_renewal {
-            flag.in_flight = true;
-            flag.is_announced &= is_set;
-            self.call(now, Call::PublishFlag, CallPurpose::PublishFlag { is_set });
+        self.next_check = Some(at.plus(CHECK_INTERVAL));
+
+        let is_set = self.is_set();
+        if is_set != self.is_announced || at >= self.next_renewal {
+            self.in_flight = true;
+            self.is_announced &= is_set;
+            outbox.call(now, Call::PublishFlag, CallPurpose::PublishFlag { is_set });
         }
     }
 
-    pub(super) fn on_flag_published(&mut self, at: Moment, is_set: bool, has_succeeded: bool) {
-        let flag = &mut self.writer_flag;
-        flag.in_flight = false;
-        flag.is_announced = is_set;
-        flag.next_renewal = at.plus(RENEWAL_INTERVAL);
-        if has_succeeded && flag.last_write_at.is_none() {
-            flag.next_check = None;
+    pub(super) fn on_published(&mut self, at: Elapsed, is_set: bool, has_succeeded: bool, outbox: &mut Outbox) {
+        self.in_flight = false;
+        self.is_announced = is_set;
+        self.next_renewal = at.plus(RENEWAL_INTERVAL);
+        if has_succeeded && !self.is_set() {
+            self.next_check = None;
         }
-        self.calls.queue.extend(core::mem::take(&mut flag.held_calls));
-    }
 
-    pub(super) fn write_back_timeout(&self) -> Moment {
-        let next_check = self
-            .writer_flag
-            .next_check
-            .filter(|_| !self.writer_flag.in_flight)
-            .unwrap_or(Moment::NEVER);
-        match self.writer_check {
-            WriterCheck::Polling { next_read, .. } => next_read.min(next_check),
-            _ => next_check,
+        for (call, purpose) in core::mem::take(&mut self.held_calls) {
+            outbox.queue_call(call, purpose);
         }
     }
 }
 
-// The starting node's side.
-impl<S: SafetyRules> NodeMachine<S> {
-    /// The writers whose flags keep this node from starting.
-    pub fn awaited_writers(&self) -> impl Iterator<Item = &Writer> {
-        let writers = match &self.writer_check {
-            WriterCheck::Polling { writers, .. } => Some(writers),
-            _ => None,
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ident::StatementId;
+    use crate::node::purpose::Repair;
+    use crate::node::tests::fixtures::*;
+    use crate::statement::{Statement, StatementBody};
+
+    fn write_back(flag: &mut WriterFlag, is_repairing: bool) -> Vec<Call> {
+        let statement = Statement {
+            id: StatementId::restatement(ME, CHANNEL),
+            body: StatementBody::Revocation(revocation(1, NOON + HOUR)),
         };
-        writers.into_iter().flat_map(BTreeMap::keys)
-    }
-
-    pub(super) fn check_writers(&mut self, now: Now, at: Moment) {
-        if self.writer_check.has_passed() {
-            return;
-        }
-        // Gossip gets no Redis proof before the check has passed, so it has loaded from a coherent member.
-        let has_loaded_from_member = self.gossip.as_ref().is_some_and(Gossip::loaded);
-        let has_caught_up =
-            matches!(self.writer_check, WriterCheck::CatchingUp(since) if self.log_reader.proven() >= Some(since));
-        if has_caught_up
-            || has_loaded_from_member
-            || !self.config.shares_log
-            || !self.rules.on(SafetyRule::AwaitWriters)
-        {
-            self.writer_check = WriterCheck::Passed;
-            return self.forward_proof(now);
-        }
-        if matches!(self.writer_check, WriterCheck::Loading) && self.log_reader.loaded() && !self.wait.is_pending() {
-            self.writer_check = WriterCheck::Polling {
-                next_read: at,
-                writers: BTreeMap::new(),
-            };
-        }
-        if let WriterCheck::Polling { next_read, .. } = &mut self.writer_check
-            && at >= *next_read
-        {
-            *next_read = Moment::NEVER;
-            self.call(now, Call::Writers, CallPurpose::Writers);
-        }
-    }
-
-    /// `flags` is `None` if the read failed.
-    pub(super) fn on_writers(&mut self, now: Now, at: Moment, sent_at: Moment, flags: Option<Vec<Writer>>) {
-        let WriterCheck::Polling { next_read, writers } = &mut self.writer_check else {
-            return;
+        let call = Call::Commit {
+            statement,
+            has_log_only_entry: false,
         };
-        *next_read = at.plus(POLL_INTERVAL);
-        // A failed read restarts the timeouts, because writers cannot renew their flags during an outage.
-        let earlier = core::mem::take(writers);
-        let Some(flags) = flags else { return };
-        let others = flags.into_iter().filter(|writer| writer.origin != self.origin);
-        writers.extend(others.map(|writer| (writer, earlier.get(&writer).copied().unwrap_or(now.boot))));
-        if writers
-            .values()
-            .all(|seen_at| sent_at.since(*seen_at) >= WRITER_TIMEOUT)
-        {
-            self.writer_check = WriterCheck::CatchingUp(now.boot);
-            // This input makes the log reader read the heads at once.
-            self.notify_log_reader(log_reader::Input::Disconnected);
-        }
+        let purpose = CallPurpose::Repair(CHANNEL, Repair::default());
+        sent(|outbox| flag.call_after_flag(at(0), call, purpose, || is_repairing, &Rules, outbox)).calls
     }
 
-    /// Reads the heads again if the read that was sent at `sent_at` is too old to complete the check.
-    pub(super) fn catch_up_after_writers(&mut self, sent_at: Moment) {
-        if matches!(self.writer_check, WriterCheck::CatchingUp(since) if sent_at < since) {
-            self.notify_log_reader(log_reader::Input::Disconnected);
-        }
+    /// Returns what the flag publishes at this time, if anything. The call succeeds.
+    fn publish(flag: &mut WriterFlag, secs: u64, is_writing: bool) -> Option<bool> {
+        let purposes = sent(|outbox| flag.update(at(secs), elapsed(secs), || is_writing, outbox)).purposes;
+        let [CallPurpose::PublishFlag { is_set }] = purposes[..] else {
+            return None;
+        };
+        sent(|outbox| flag.on_published(elapsed(secs), is_set, true, outbox));
+        Some(is_set)
+    }
+
+    fn set_flag() -> WriterFlag {
+        let mut flag = WriterFlag::new(true);
+        flag.on_log_only(at(0), &Rules);
+        assert_eq!(publish(&mut flag, 0, true), Some(true));
+        flag
+    }
+
+    #[test]
+    fn a_write_back_waits_for_the_attempt_to_set_the_flag_even_if_that_fails() {
+        let mut flag = WriterFlag::new(true);
+        assert_eq!(write_back(&mut flag, true), []);
+        assert_eq!(
+            sent(|outbox| flag.update(at(0), elapsed(0), || true, outbox)).calls,
+            [Call::PublishFlag]
+        );
+
+        let (is_set, has_succeeded) = (true, false);
+        let released = sent(|outbox| flag.on_published(elapsed(0), is_set, has_succeeded, outbox));
+        assert!(matches!(released.calls[..], [Call::Commit { .. }]));
+    }
+
+    #[test]
+    fn a_commit_outside_of_a_repair_needs_no_flag() {
+        let mut flag = WriterFlag::new(true);
+        assert_eq!(write_back(&mut flag, false).len(), 1);
+        assert!(!flag.is_set());
+    }
+
+    #[test]
+    fn a_node_without_redis_needs_no_flag() {
+        let shares_log = false;
+        assert_eq!(write_back(&mut WriterFlag::new(shares_log), true).len(), 1);
+    }
+
+    #[test]
+    fn the_flag_is_renewed_until_the_writes_are_done() {
+        let mut flag = set_flag();
+        assert_eq!(publish(&mut flag, 1, true), Some(true));
+        assert_eq!(publish(&mut flag, 2, false), Some(false));
+        assert_eq!(flag.poll_timeout(), Elapsed::NEVER);
+    }
+
+    #[test]
+    fn a_repair_that_writes_nothing_for_30_s_loses_the_flag() {
+        let mut flag = set_flag();
+        assert_eq!(publish(&mut flag, 29, true), Some(true));
+        assert_eq!(publish(&mut flag, 30, true), Some(false));
     }
 }
