@@ -1,4 +1,6 @@
 //! Checks that a module imports only from modules that come later in its crate's list of layers. This rules out cycles.
+//!
+//! The parts of the protocol's node have a stricter rule: they import no other part, and never name the node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,11 +10,15 @@ use crate::steps::Outcome;
 use crate::workspace::Workspace;
 
 /// The files that declare layers, each as a `mod NAME { ... }` block.
-const ROOT_FILES: [&str; 3] = [
+const ROOT_FILES: [&str; 4] = [
     "crates/authmesh-core/src/lib.rs",
     "crates/authmesh-server/src/serve/mod.rs",
     "crates/authmesh-server/src/config/mod.rs",
+    NODE_ROOT,
 ];
+/// Unlike the others, this root has no such blocks, so its layers are not part of any path.
+const NODE_ROOT: &str = "crates/authmesh-proto/src/node/mod.rs";
+const NODE_TYPE: &str = "NodeMachine";
 /// Starts the comment in a root that lists its modules in order. The next lines look like `LAYER: MODULE, MODULE`.
 const LIST_HEADING: &str = "// The layers, from the top";
 const LIST_INDENT: &str = "//   ";
@@ -46,6 +52,8 @@ struct Layers<'a> {
     /// Position of each layer and module in the list, from the top. A layer comes just before its first module, and a
     /// name that the root re-exports has the position of its module.
     depths: BTreeMap<&'a str, usize>,
+    /// For [`NODE_ROOT`], the layer at each position. Otherwise empty.
+    node_layers: Vec<&'a str>,
 }
 
 impl<'a> Layers<'a> {
@@ -54,13 +62,18 @@ impl<'a> Layers<'a> {
         let list = list.map_while(|line| line.strip_prefix(LIST_INDENT)?.split_once(':'));
         let mut depths = BTreeMap::new();
         let mut listed_modules = BTreeSet::new();
+        let mut node_layers = Vec::new();
+        let is_node = root == NODE_ROOT;
         for (layer, modules) in list {
-            depths.insert(layer, depths.len());
+            if !is_node {
+                depths.insert(layer, depths.len());
+            }
             for module in modules.split(',').map(str::trim) {
                 if depths.insert(module, depths.len()).is_some() {
                     return Err(format!("two modules are called `{module}`"));
                 }
-                listed_modules.insert((layer, module));
+                listed_modules.insert((if is_node { "" } else { layer }, module));
+                node_layers.extend(is_node.then_some(layer));
             }
         }
         if let Some((layer, module)) = declared_modules(text).symmetric_difference(&listed_modules).next() {
@@ -72,8 +85,10 @@ impl<'a> Layers<'a> {
             folder: root.trim_end_matches(|c| c != '/'),
             root_path: module_path(root),
             depths,
+            node_layers,
         };
-        for export in ["pub use ", "pub(crate) use "]
+        // The modules can also reach what their root imports privately.
+        for export in ["pub use ", "pub(crate) use ", "\nuse "]
             .iter()
             .flat_map(|start| text.split(start).skip(1))
         {
@@ -86,17 +101,27 @@ impl<'a> Layers<'a> {
         Ok(layers)
     }
 
-    /// Returns a message and a line number for each import of a module that comes earlier in the list.
+    /// Returns a line number and a message for each violation in a file.
     fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
         let file_module = module_path(file);
-        // After the root's path come a layer and a module. The root and the tests may import anything.
-        let module = file_module.get(self.root_path.len() + 1);
-        let module = module.filter(|_| file.starts_with(self.folder) && !file_module.contains(&"tests"));
-        let Some((module, module_depth)) = module.and_then(|module| self.depths.get_key_value(module)) else {
+        // After the root's path come a layer and a module. The root may import anything.
+        let module = file_module.get(self.root_path.len() + usize::from(!self.is_node()));
+        let module = module.filter(|_| file.starts_with(self.folder));
+        let Some((module, &module_depth)) = module.and_then(|module| self.depths.get_key_value(module)) else {
             return Vec::new();
         };
-        let code = strip_non_code(text);
+
         let mut violations = Vec::new();
+        if self.is_node() && !self.is_in("wiring", module_depth) {
+            let lines = (1..).zip(text.lines()).filter(|(_, line)| line.contains(NODE_TYPE));
+            violations.extend(lines.map(|(line, _)| (line, format!("only the wiring may name `{NODE_TYPE}`"))));
+        }
+        // Tests may import anything.
+        if file_module.contains(&"tests") {
+            return violations;
+        }
+
+        let code = strip_non_code(text);
         for start in ["crate::", "super::"] {
             for (offset, _) in code.match_indices(start) {
                 if code[..offset].ends_with(|c: char| is_name_char(c) || c == ':') {
@@ -110,11 +135,13 @@ impl<'a> Layers<'a> {
                 let base = &file_module[..file_module.len().saturating_sub(levels_up)];
                 for path in parse_paths(rest) {
                     let path = [base, &path].concat();
-                    let path = path.strip_prefix(&self.root_path[..]).unwrap_or_default();
-                    if self.depth(path).is_some_and(|depth| depth < *module_depth) {
+                    let Some(path) = path.strip_prefix(&self.root_path[..]) else {
+                        continue;
+                    };
+                    let is_use = code[..offset].ends_with("use ");
+                    if let Some(import) = self.forbidden_import(module_depth, path, is_use) {
                         let line = code[..offset].matches('\n').count() + 1;
-                        let path = path[..path.len().min(2)].join("::");
-                        violations.push((line, format!("`{module}` may not import `{path}`, which is above it")));
+                        violations.push((line, format!("`{module}` may not import {import}")));
                     }
                 }
             }
@@ -123,10 +150,35 @@ impl<'a> Layers<'a> {
         violations
     }
 
+    /// Describes a path from the root, if the module at `own_depth` may not import it.
+    fn forbidden_import(&self, own_depth: usize, path: &[&str], is_use: bool) -> Option<String> {
+        if path.is_empty() && is_use && self.is_node() {
+            return Some("all of its root".to_owned());
+        }
+
+        let depth = self.depth(path)?;
+        let path = path[..path.len().min(2)].join("::");
+        if depth != own_depth && self.is_in("parts", depth) && self.is_in("parts", own_depth) {
+            return Some(format!("`{path}`, which is another part"));
+        }
+        (depth < own_depth).then(|| format!("`{path}`, which is above it"))
+    }
+
+    const fn is_node(&self) -> bool {
+        !self.node_layers.is_empty()
+    }
+
+    fn is_in(&self, node_layer: &str, depth: usize) -> bool {
+        self.node_layers.get(depth) == Some(&node_layer)
+    }
+
     /// Returns the position of the module that a path from the root leads to.
     fn depth(&self, path: &[&str]) -> Option<usize> {
         let first = self.depths.get(path.first()?)?;
-        let second = path.get(1).and_then(|module| self.depths.get(module));
+        let second = path
+            .get(1)
+            .filter(|_| !self.is_node())
+            .and_then(|module| self.depths.get(module));
         Some(*second.unwrap_or(first))
     }
 }
@@ -289,5 +341,55 @@ mod tests {
         assert_eq!(count("serve/low/error.rs", "use super::node;"), 1);
         assert_eq!(count("serve/low/node.rs", "use crate::high::cache::Entry;"), 0);
         assert_eq!(count("cli/low/node.rs", "use crate::serve::high::cache::Entry;"), 0);
+    }
+
+    const NODE: &str = "// The layers, from the top.\n//   wiring: step\n//   parts:  startup\n//   parts:  expiry\n//   base:   outbox\n\
+                        mod expiry;\nmod outbox;\nmod startup;\nmod step;\n\nuse expiry::Expiry;\npub use outbox::Action;\n";
+
+    fn node_violations(file: &str, text: &str) -> usize {
+        let layers = Layers::parse(NODE_ROOT, NODE).unwrap();
+        layers
+            .check(&format!("crates/authmesh-proto/src/node/{file}"), text)
+            .len()
+    }
+
+    #[test]
+    fn a_part_of_the_node_imports_only_the_base() {
+        for (file, import, violations) in [
+            ("expiry.rs", "use super::startup::Startup;", 1),
+            ("startup/mod.rs", "use super::expiry::Expiry;", 1),
+            ("startup/mod.rs", "use super::Expiry;", 1),
+            ("startup/mod.rs", "use super::*;", 1),
+            ("startup/wait.rs", "use crate::node::step::View;", 1),
+            ("outbox.rs", "use super::expiry::Expiry;", 1),
+            ("expiry.rs", "use super::{Action, outbox::Outbox};", 0),
+            (
+                "startup/wait.rs",
+                "use super::Startup;\npub(in crate::node) struct Wait;",
+                0,
+            ),
+            ("step.rs", "use super::{expiry, startup};", 0),
+        ] {
+            assert_eq!(node_violations(file, import), violations, "{file}: {import}");
+        }
+    }
+
+    #[test]
+    fn only_the_wiring_names_the_node() {
+        for (file, violations) in [
+            ("expiry.rs", 1),
+            ("startup/tests.rs", 1),
+            ("outbox.rs", 1),
+            ("step.rs", 0),
+            ("mod.rs", 0),
+            ("tests/mod.rs", 0),
+        ] {
+            assert_eq!(node_violations(file, "impl NodeMachine {}"), violations, "{file}");
+        }
+    }
+
+    #[test]
+    fn every_module_of_the_node_is_on_its_list() {
+        assert!(Layers::parse(NODE_ROOT, &format!("{NODE}mod more;\n")).is_err());
     }
 }
