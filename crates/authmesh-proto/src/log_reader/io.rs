@@ -128,6 +128,8 @@ pub enum Input {
     Notification(OpenedEntry),
     /// The subscriber connection was lost or renewed: notifications may be missing.
     Disconnected,
+    /// The node needs a new proof: read the heads now, unless a read is in flight.
+    ProofWanted,
     /// Heads of all channels, in order, read from primaries. `None`: the read failed.
     Heads(Moment, Option<Vec<Option<Head>>>),
     /// A part of a log. `None`: the read failed.

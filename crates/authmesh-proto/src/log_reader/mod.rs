@@ -272,7 +272,7 @@ impl LogReader {
     pub fn handle(&mut self, now: Moment, input: Input) {
         match input {
             Input::Notification(entry) => self.on_notification(now, entry),
-            Input::Disconnected => {
+            Input::Disconnected | Input::ProofWanted => {
                 if !self.heads_in_flight {
                     self.read_heads(now);
                 }

@@ -162,8 +162,8 @@ impl Membership {
             });
             self.roster.suspect_lost_records(now, rules);
             if are_logs_loaded {
-                // Reads from before the registration give no lease. This input makes the log reader check the logs again.
-                outbox.tell_log_reader(log_reader::Input::Disconnected);
+                // Reads from before the registration give no lease.
+                outbox.tell_log_reader(log_reader::Input::ProofWanted);
             }
         }
 

@@ -109,15 +109,14 @@ impl WriterCheck {
             .all(|seen_at| sent_at.since(*seen_at) >= WRITER_TIMEOUT)
         {
             *self = Self::CatchingUp(now.boot);
-            // This input makes the log reader read the heads at once.
-            outbox.tell_log_reader(log_reader::Input::Disconnected);
+            outbox.tell_log_reader(log_reader::Input::ProofWanted);
         }
     }
 
     /// Reads the heads again if the read that was sent at `sent_at` is too old to complete the check.
     pub(super) fn catch_up(&self, sent_at: Moment, outbox: &mut Outbox) {
         if matches!(self, Self::CatchingUp(since) if sent_at < *since) {
-            outbox.tell_log_reader(log_reader::Input::Disconnected);
+            outbox.tell_log_reader(log_reader::Input::ProofWanted);
         }
     }
 }
