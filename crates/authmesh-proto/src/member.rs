@@ -67,7 +67,7 @@ pub struct MemberStatistics {
     /// The time since the member last proved that, in milliseconds.
     pub proof_age_ms: u64,
     /// Whether the member has revocations that a table in Redis lacks, because Redis has lost data or a hash slot is
-    /// open. A starting node does not trust the tables while any member has this flag.
+    /// open. A starting node does not trust the tables while any member has this marker.
     pub writes: bool,
 }
 

@@ -381,8 +381,8 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::ExpiredIsPast => Defect::ExpiredReturn,
                 SafetyRule::LongestLifetime => Defect::OwnLifetimes,
                 SafetyRule::ReplyRulesOutOutage => Defect::RepliesIgnored,
-                SafetyRule::FlagOpenSlots => Defect::OpenSlotsIgnored,
-                SafetyRule::FlagWriteBacks | SafetyRule::AwaitWriters => Defect::WriteBackUnannounced,
+                SafetyRule::MarkerForOpenSlots => Defect::OpenSlotsIgnored,
+                SafetyRule::MarkerForWriteBacks | SafetyRule::AwaitWriters => Defect::WriteBackUnannounced,
             })
     }
 }

@@ -20,8 +20,8 @@ impl<S: SafetyRules> NodeMachine<S> {
     pub(super) fn make_calls(&mut self, now: Now) {
         while let Some((call, purpose)) = self.outbox.next_queued_call() {
             let is_repairing = || self.log_reader.is_repairing();
-            self.writer_flag
-                .call_after_flag(now, call, purpose, is_repairing, &self.rules, &mut self.outbox);
+            self.writer_marker
+                .call_after_marker(now, call, purpose, is_repairing, &self.rules, &mut self.outbox);
         }
         // Reads wait until this node has tried to register, because only reads after its registration give it a lease.
         if self.membership.has_tried_to_register() {
@@ -45,7 +45,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             self.startup.note_redis_reply();
         }
         if matches!(result, Some(CallResult::LogOnly)) {
-            self.writer_flag.on_log_only(now, &self.rules);
+            self.writer_marker.on_log_only(now, &self.rules);
         }
         if !self.searches.are_logs_loaded() && matches!(result, None | Some(CallResult::Heads(None))) {
             self.outbox.tell_gossip(gossip::Input::LoadFailed);
@@ -122,8 +122,8 @@ impl<S: SafetyRules> NodeMachine<S> {
             (CallPurpose::RemoveRegistration, Some(_)) => self.membership.request_read(),
             (CallPurpose::RemoveRegistration, None) => {}
 
-            (CallPurpose::PublishFlag { is_set }, result) => {
-                self.writer_flag
+            (CallPurpose::PublishMarker { is_set }, result) => {
+                self.writer_marker
                     .on_published(elapsed(now, shared), is_set, result.is_some(), outbox);
             }
             (CallPurpose::Writers, result) => {

@@ -93,10 +93,10 @@ pub enum Call {
     Members,
     /// Remove the registration of a member that has stopped or was removed. Response: [`CallResult::Done`].
     Forget(Origin),
-    /// Publish this node's statistics, with the flag that the machine's `is_writing_back` returns.
+    /// Publish this node's statistics, with the marker that the machine's `is_writing_back` returns.
     /// Response: [`CallResult::Done`].
-    PublishFlag,
-    /// Read which nodes have set that flag. Response: [`CallResult::Writers`].
+    PublishMarker,
+    /// Read which nodes have set that marker. Response: [`CallResult::Writers`].
     Writers,
 }
 
@@ -134,12 +134,12 @@ pub enum CallResult {
     Unsupported,
 }
 
-/// The flag of a node that has revocations that a table in Redis may lack.
+/// The marker of a node that has revocations that a table in Redis may lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Writer {
     /// The node.
     pub origin: Origin,
-    /// Changes whenever the node renews its flag.
+    /// Changes whenever the node renews its marker.
     pub version: [u8; 8],
 }
 

@@ -29,7 +29,7 @@ pub(super) enum CallPurpose {
     RemoveRegistration,
     /// Remove the registration that an earlier process with this node's name has left behind.
     RemoveOldRun(Origin),
-    PublishFlag {
+    PublishMarker {
         is_set: bool,
     },
     Writers,

@@ -102,11 +102,11 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.startup.awaited_writers()
     }
 
-    /// The flag for [`Call::PublishFlag`](super::Call::PublishFlag): whether this node has revocations that a table in
+    /// The marker for [`Call::PublishMarker`](super::Call::PublishMarker): whether this node has revocations that a table in
     /// Redis may lack.
     #[must_use]
     pub const fn is_writing_back(&self) -> bool {
-        self.writer_flag.is_set()
+        self.writer_marker.is_set()
     }
 
     pub(super) const fn gossip_load(&self) -> GossipLoad {
@@ -398,7 +398,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             membership: _,
             receipts: _,
             tables: _,
-            writer_flag: _,
+            writer_marker: _,
             searches,
             flushes: _,
             l2,

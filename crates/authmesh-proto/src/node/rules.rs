@@ -55,11 +55,11 @@ pub enum SafetyRule {
     LongestLifetime,
     /// Once any Redis server has replied, a starting node does not assume an outage.
     ReplyRulesOutOutage,
-    /// A node sets its flag in Redis while it writes back revocations that Redis has lost.
-    FlagWriteBacks,
-    /// A node sets its flag in Redis while an open slot keeps a revocation out of the table.
-    FlagOpenSlots,
-    /// A starting node waits for the nodes that have set their flags.
+    /// A node sets its marker in Redis while it writes back revocations that Redis has lost.
+    MarkerForWriteBacks,
+    /// A node sets its marker in Redis while an open slot keeps a revocation out of the table.
+    MarkerForOpenSlots,
+    /// A starting node waits for the nodes that have set their markers.
     AwaitWriters,
     /// Invalidations do not count towards the limit on waiting revocations.
     SeparateQueues,

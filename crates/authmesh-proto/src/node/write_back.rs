@@ -1,7 +1,7 @@
 //! Tells starting nodes that a table in Redis still lacks revocations that this node has.
 //!
 //! A table lacks revocations after Redis has lost data, and while its hash slot is open. Its digest does not show that.
-//! A *writer*, which is a node that has such revocations, therefore sets a flag in Redis until it has written them. A
+//! A *writer*, which is a node that has such revocations, therefore sets a marker in Redis until it has written them. A
 //! starting node counts its load as complete only once no writer is left, and it has then read the logs again.
 //!
 //! Waiting for every open slot instead would also block starts while no revocation is pending. Committing to an open
@@ -19,28 +19,28 @@ use crate::time::{Moment, Now};
 
 /// How often a writer checks whether it is done.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// How often a writer renews its flag, which shows that it is alive, and restores a flag that Redis has lost.
+/// How often a writer renews its marker, which shows that it is alive, and restores a marker that Redis has lost.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Clears the flag if a repair goes on without writing, for example because a log entry cannot be applied. Longer than
+/// Clears the marker if a repair goes on without writing, for example because a log entry cannot be applied. Longer than
 /// the 10 s after which a failed write-back is retried.
 const MAX_WRITE_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct WriterFlag {
+pub(super) struct WriterMarker {
     shares_log: bool,
-    /// `None`: the flag is clear. Failed attempts count too, because the table then still lacks the revocation.
+    /// `None`: the marker is clear. Failed attempts count too, because the table then still lacks the revocation.
     last_write_at: Option<Moment>,
-    /// Whether the last call that ended has tried to set the flag.
+    /// Whether the last call that ended has tried to set the marker.
     is_announced: bool,
     in_flight: bool,
-    /// When to check whether the flag is still needed. `None`: it is clear in Redis.
+    /// When to check whether the marker is still needed. `None`: it is clear in Redis.
     next_check: Option<Elapsed>,
     next_renewal: Elapsed,
-    /// Write-backs that wait for the first attempt to set the flag.
+    /// Write-backs that wait for the first attempt to set the marker.
     held_calls: Vec<(Call, CallPurpose)>,
 }
 
-impl WriterFlag {
+impl WriterMarker {
     pub(super) fn new(shares_log: bool) -> Self {
         Self {
             shares_log,
@@ -52,19 +52,19 @@ impl WriterFlag {
         self.last_write_at.is_some()
     }
 
-    /// When to call [`WriterFlag::update`].
+    /// When to call [`WriterMarker::update`].
     pub(super) fn poll_timeout(&self) -> Elapsed {
         self.next_check.filter(|_| !self.in_flight).unwrap_or(Elapsed::NEVER)
     }
 
     /// A commit has reached only the log, because the table's hash slot is open.
     pub(super) fn on_log_only(&mut self, now: Now, rules: &impl SafetyRules) {
-        if rules.on(SafetyRule::FlagOpenSlots) {
+        if rules.on(SafetyRule::MarkerForOpenSlots) {
             self.set(now);
         }
     }
 
-    /// Sets the flag, or keeps it set, because a table lacks a revocation.
+    /// Sets the marker, or keeps it set, because a table lacks a revocation.
     fn set(&mut self, now: Now) {
         if self.shares_log && self.last_write_at.replace(now.boot).is_none() {
             self.next_check = Some(Elapsed::ORIGIN);
@@ -72,9 +72,9 @@ impl WriterFlag {
         }
     }
 
-    /// Makes a call. If it is a write-back, the flag is set first. The call goes ahead even if that fails.
+    /// Makes a call. If it is a write-back, the marker is set first. The call goes ahead even if that fails.
     /// `is_repairing` says whether the log reader is repairing a channel.
-    pub(super) fn call_after_flag(
+    pub(super) fn call_after_marker(
         &mut self,
         now: Now,
         call: Call,
@@ -91,7 +91,7 @@ impl WriterFlag {
         let is_write_back = matches!(purpose, CallPurpose::Repair(..)) && is_repairing();
         if has_log_only_entry {
             self.on_log_only(now, rules);
-        } else if is_write_back && rules.on(SafetyRule::FlagWriteBacks) {
+        } else if is_write_back && rules.on(SafetyRule::MarkerForWriteBacks) {
             self.set(now);
         }
 
@@ -102,7 +102,7 @@ impl WriterFlag {
         }
     }
 
-    /// Sets, renews or clears the flag in Redis, if that is due. `is_writing` says whether a repair or a commit is still
+    /// Sets, renews or clears the marker in Redis, if that is due. `is_writing` says whether a repair or a commit is still
     /// at work on a table.
     pub(super) fn update(&mut self, now: Now, at: Elapsed, is_writing: impl FnOnce() -> bool, outbox: &mut Outbox) {
         if self.in_flight || self.next_check.is_none_or(|due| at < due) {
@@ -119,7 +119,7 @@ impl WriterFlag {
         if is_set != self.is_announced || at >= self.next_renewal {
             self.in_flight = true;
             self.is_announced &= is_set;
-            outbox.call(now, Call::PublishFlag, CallPurpose::PublishFlag { is_set });
+            outbox.call(now, Call::PublishMarker, CallPurpose::PublishMarker { is_set });
         }
     }
 
@@ -145,7 +145,7 @@ mod tests {
     use crate::node::tests::fixtures::*;
     use crate::statement::{Statement, StatementBody};
 
-    fn write_back(flag: &mut WriterFlag, is_repairing: bool) -> Vec<Call> {
+    fn write_back(marker: &mut WriterMarker, is_repairing: bool) -> Vec<Call> {
         let statement = Statement {
             id: StatementId::restatement(ME, CHANNEL),
             body: StatementBody::Revocation(revocation(1, NOON + HOUR)),
@@ -155,65 +155,65 @@ mod tests {
             has_log_only_entry: false,
         };
         let purpose = CallPurpose::Repair(CHANNEL, Repair::default());
-        sent(|outbox| flag.call_after_flag(at(0), call, purpose, || is_repairing, &Rules, outbox)).calls
+        sent(|outbox| marker.call_after_marker(at(0), call, purpose, || is_repairing, &Rules, outbox)).calls
     }
 
-    /// Returns what the flag publishes at this time, if anything. The call succeeds.
-    fn publish(flag: &mut WriterFlag, secs: u64, is_writing: bool) -> Option<bool> {
-        let purposes = sent(|outbox| flag.update(at(secs), elapsed(secs), || is_writing, outbox)).purposes;
-        let [CallPurpose::PublishFlag { is_set }] = purposes[..] else {
+    /// Returns what the marker publishes at this time, if anything. The call succeeds.
+    fn publish(marker: &mut WriterMarker, secs: u64, is_writing: bool) -> Option<bool> {
+        let purposes = sent(|outbox| marker.update(at(secs), elapsed(secs), || is_writing, outbox)).purposes;
+        let [CallPurpose::PublishMarker { is_set }] = purposes[..] else {
             return None;
         };
-        sent(|outbox| flag.on_published(elapsed(secs), is_set, true, outbox));
+        sent(|outbox| marker.on_published(elapsed(secs), is_set, true, outbox));
         Some(is_set)
     }
 
-    fn set_flag() -> WriterFlag {
-        let mut flag = WriterFlag::new(true);
-        flag.on_log_only(at(0), &Rules);
-        assert_eq!(publish(&mut flag, 0, true), Some(true));
-        flag
+    fn set_marker() -> WriterMarker {
+        let mut marker = WriterMarker::new(true);
+        marker.on_log_only(at(0), &Rules);
+        assert_eq!(publish(&mut marker, 0, true), Some(true));
+        marker
     }
 
     #[test]
-    fn a_write_back_waits_for_the_attempt_to_set_the_flag_even_if_that_fails() {
-        let mut flag = WriterFlag::new(true);
-        assert_eq!(write_back(&mut flag, true), []);
+    fn a_write_back_waits_for_the_attempt_to_set_the_marker_even_if_that_fails() {
+        let mut marker = WriterMarker::new(true);
+        assert_eq!(write_back(&mut marker, true), []);
         assert_eq!(
-            sent(|outbox| flag.update(at(0), elapsed(0), || true, outbox)).calls,
-            [Call::PublishFlag]
+            sent(|outbox| marker.update(at(0), elapsed(0), || true, outbox)).calls,
+            [Call::PublishMarker]
         );
 
         let (is_set, has_succeeded) = (true, false);
-        let released = sent(|outbox| flag.on_published(elapsed(0), is_set, has_succeeded, outbox));
+        let released = sent(|outbox| marker.on_published(elapsed(0), is_set, has_succeeded, outbox));
         assert!(matches!(released.calls[..], [Call::Commit { .. }]));
     }
 
     #[test]
-    fn a_commit_outside_of_a_repair_needs_no_flag() {
-        let mut flag = WriterFlag::new(true);
-        assert_eq!(write_back(&mut flag, false).len(), 1);
-        assert!(!flag.is_set());
+    fn a_commit_outside_of_a_repair_needs_no_marker() {
+        let mut marker = WriterMarker::new(true);
+        assert_eq!(write_back(&mut marker, false).len(), 1);
+        assert!(!marker.is_set());
     }
 
     #[test]
-    fn a_node_without_redis_needs_no_flag() {
+    fn a_node_without_redis_needs_no_marker() {
         let shares_log = false;
-        assert_eq!(write_back(&mut WriterFlag::new(shares_log), true).len(), 1);
+        assert_eq!(write_back(&mut WriterMarker::new(shares_log), true).len(), 1);
     }
 
     #[test]
-    fn the_flag_is_renewed_until_the_writes_are_done() {
-        let mut flag = set_flag();
-        assert_eq!(publish(&mut flag, 1, true), Some(true));
-        assert_eq!(publish(&mut flag, 2, false), Some(false));
-        assert_eq!(flag.poll_timeout(), Elapsed::NEVER);
+    fn the_marker_is_renewed_until_the_writes_are_done() {
+        let mut marker = set_marker();
+        assert_eq!(publish(&mut marker, 1, true), Some(true));
+        assert_eq!(publish(&mut marker, 2, false), Some(false));
+        assert_eq!(marker.poll_timeout(), Elapsed::NEVER);
     }
 
     #[test]
-    fn a_repair_that_writes_nothing_for_30_s_loses_the_flag() {
-        let mut flag = set_flag();
-        assert_eq!(publish(&mut flag, 29, true), Some(true));
-        assert_eq!(publish(&mut flag, 30, true), Some(false));
+    fn a_repair_that_writes_nothing_for_30_s_loses_the_marker() {
+        let mut marker = set_marker();
+        assert_eq!(publish(&mut marker, 29, true), Some(true));
+        assert_eq!(publish(&mut marker, 30, true), Some(false));
     }
 }

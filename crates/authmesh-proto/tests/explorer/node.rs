@@ -130,8 +130,8 @@ impl SafetyRules for DisabledRules {
             SafetyRule::ProofsOfMembers
                 | SafetyRule::LoadBeforeSync
                 | SafetyRule::AwaitMembers
-                | SafetyRule::FlagWriteBacks
-                | SafetyRule::FlagOpenSlots
+                | SafetyRule::MarkerForWriteBacks
+                | SafetyRule::MarkerForOpenSlots
                 | SafetyRule::AwaitWriters
         );
         is_searched && !self.0.iter().any(|control| control.rule() == Some(rule))

@@ -242,7 +242,7 @@ impl<'a> World<'a> {
             node::Call::History(..) => return self.handle(n, Input::CallEnded(id, None)),
             // This log has no log-only entries, so the node starts an epoch instead.
             node::Call::Flush(..) => return self.handle(n, Input::CallEnded(id, Some(CallResult::Unsupported))),
-            node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishFlag | node::Call::Writers => {
+            node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishMarker | node::Call::Writers => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
         };

@@ -58,7 +58,7 @@ impl ActionHash {
     fn add_call(&self, call: &Call) {
         self.add(std::mem::discriminant(call));
         match call {
-            Call::Heads | Call::Members | Call::PublishFlag | Call::Writers => {}
+            Call::Heads | Call::Members | Call::PublishMarker | Call::Writers => {}
             Call::Log(channel, position) | Call::History(channel, position) => self.add((channel, position)),
             Call::Table(channel, digests) => self.add((channel, digests)),
             Call::Commit {

@@ -32,11 +32,11 @@ impl Node {
         }
         let timeout = CALL_TIMEOUT.as_nanos() as u64;
         let version = self.machine.is_writing_back().then_some(id.0.to_be_bytes());
-        let flag = Op::Flag(self.machine.origin(), version);
-        self.has_published_flag |= call == Call::PublishFlag;
-        // A real node publishes its statistics as often as it registers, which corrects a flag that a failover restored.
-        if self.has_published_flag && matches!(call, Call::Register { .. }) {
-            self.start_call(Job::IgnoreResponse, flag.clone(), timeout);
+        let marker = Op::Marker(self.machine.origin(), version);
+        self.has_published_marker |= call == Call::PublishMarker;
+        // A real node publishes its statistics as often as it registers, which corrects a marker that a failover restored.
+        if self.has_published_marker && matches!(call, Call::Register { .. }) {
+            self.start_call(Job::IgnoreResponse, marker.clone(), timeout);
         }
         let mut rng = self.shared.rng.borrow_mut();
         let op = match call {
@@ -66,7 +66,7 @@ impl Node {
             }
             Call::Flush(channel, nonce) => Op::Flush(channel, nonce),
             Call::Forget(origin) => Op::Forget(origin),
-            Call::PublishFlag => flag,
+            Call::PublishMarker => marker,
             Call::Writers => Op::Writers,
             // `Purge` never gets here: `local_response` handles it.
             Call::Members | Call::Purge(..) => Op::List,

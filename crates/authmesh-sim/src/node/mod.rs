@@ -239,7 +239,7 @@ pub struct Node {
     sealing: KeyRingState,
     was_coherent: bool,
     has_snapshot: bool,
-    has_published_flag: bool,
+    has_published_marker: bool,
     /// The latest time of issue among the tokens that the node has accepted.
     highest_iat: Unix,
     /// Whether the node checked its clock against those of the members, because it had not read Redis's clock yet.
@@ -330,7 +330,7 @@ impl Node {
             sealing: KeyRingState::new(ring, is_older || rules.has_defect(Defect::KeysNeeded)),
             was_coherent: false,
             has_snapshot: false,
-            has_published_flag: false,
+            has_published_marker: false,
             highest_iat: 0,
             has_used_members_clocks: false,
             value_ttl: bounds.value_ttl,

@@ -25,8 +25,8 @@ use crate::names;
 const MAX_LOG_ONLY_AGE_MILLIS: u64 = 9 * 24 * 3600 * 1000;
 /// The node does not get log-only entries that were appended more than this long before the current epoch began.
 const LOG_ONLY_BEFORE_EPOCH_MILLIS: u64 = 600 * 1000;
-/// The longest time for which Redis keeps a node's statistics, which carry its flag.
-const FLAG_TTL: Nanos = 120 * SECOND;
+/// The longest time for which Redis keeps a node's statistics, which carry its marker.
+const MARKER_TTL: Nanos = 120 * SECOND;
 
 /// Identifies an element of the revocation table: the hour of its expiry, and the bytes that say what it revokes.
 pub type ElementId = (u64, [u8; 33]);
@@ -89,8 +89,8 @@ pub enum Effect {
     Register(Origin, Rc<MemberRecord>),
     /// Removed a member's record.
     Forget(Origin),
-    /// Set or cleared a writer's flag, with its expiry time.
-    Flag(Origin, Option<[u8; 8]>, Nanos),
+    /// Set or cleared a writer's marker, with its expiry time.
+    Marker(Origin, Option<[u8; 8]>, Nanos),
     /// Wrote a revocation.
     Merge(ElementId, Element),
     /// Re-encrypted a revocation.
@@ -108,8 +108,8 @@ pub struct State {
     /// The L2 values and single-flight locks, each with its expiry.
     values: BTreeMap<EntryName, (Vec<u8>, Nanos)>,
     members: BTreeMap<Origin, Rc<MemberRecord>>,
-    /// The writers' flags, each with its expiry.
-    flags: Vec<(Writer, Nanos)>,
+    /// The writers' markers, each with its expiry.
+    markers: Vec<(Writer, Nanos)>,
 }
 
 impl State {
@@ -168,9 +168,9 @@ impl State {
             Effect::Forget(origin) => {
                 self.members.remove(origin);
             }
-            &Effect::Flag(origin, version, until) => {
-                self.flags.retain(|(writer, _)| writer.origin != origin);
-                self.flags
+            &Effect::Marker(origin, version, until) => {
+                self.markers.retain(|(writer, _)| writer.origin != origin);
+                self.markers
                     .extend(version.map(|version| (Writer { origin, version }, until)));
             }
             Effect::Merge(id, element) => {
@@ -284,13 +284,16 @@ impl State {
             Op::Flush(channel, nonce) => Ok((Answer::Done, vec![self.flush(*channel, *nonce, script)?])),
             // The other scripts have several keys, and Redis rejects them while the slot is migrating.
             _ if script.is_migrating => Err(CallError),
-            Op::Flag(origin, version) => {
-                let effect = Effect::Flag(*origin, *version, script.elapsed + FLAG_TTL);
+            Op::Marker(origin, version) => {
+                let effect = Effect::Marker(*origin, *version, script.elapsed + MARKER_TTL);
                 Ok((Answer::Done, vec![effect]))
             }
             Op::Writers => {
-                let flags = self.flags.iter().filter(|(_, until)| script.elapsed < *until);
-                Ok((Answer::Writers(flags.map(|(writer, _)| *writer).collect()), Vec::new()))
+                let markers = self.markers.iter().filter(|(_, until)| script.elapsed < *until);
+                Ok((
+                    Answer::Writers(markers.map(|(writer, _)| *writer).collect()),
+                    Vec::new(),
+                ))
             }
             Op::Lock {
                 name,

@@ -101,9 +101,9 @@ pub enum Op {
     IsListed(Origin),
     /// Remove a member's record.
     Forget(Origin),
-    /// Set a writer's flag to a version, or clear it.
-    Flag(Origin, Option<[u8; 8]>),
-    /// Read the writers' flags.
+    /// Set a writer's marker to a version, or clear it.
+    Marker(Origin, Option<[u8; 8]>),
+    /// Read the writers' markers.
     Writers,
     /// Release a fill lock.
     Release { name: EntryName, nonce: Nonce },
@@ -115,9 +115,12 @@ impl Op {
     pub fn channel(&self) -> Option<ChannelId> {
         match self {
             Self::Heads => None,
-            Self::Register(..) | Self::List | Self::IsListed(_) | Self::Forget(_) | Self::Flag(..) | Self::Writers => {
-                ChannelId::new(0)
-            }
+            Self::Register(..)
+            | Self::List
+            | Self::IsListed(_)
+            | Self::Forget(_)
+            | Self::Marker(..)
+            | Self::Writers => ChannelId::new(0),
             Self::Read(channel, _)
             | Self::History(channel, _)
             | Self::Load(channel)

@@ -134,7 +134,7 @@ fn a_load_is_complete_once_no_writer_is_left_and_the_logs_were_read_again() {
 }
 
 #[test]
-fn a_writer_counts_until_it_has_not_renewed_its_flag_for_25_s() {
+fn a_writer_counts_until_it_has_not_renewed_its_marker_for_25_s() {
     let mut startup = startup();
     assert!(!outwaits_writer(&mut startup, 0, Some(1)));
     assert!(!outwaits_writer(&mut startup, 25, Some(2)));

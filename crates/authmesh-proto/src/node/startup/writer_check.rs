@@ -1,6 +1,6 @@
 //! Keeps a starting node from trusting tables in Redis that still lack revocations.
 //!
-//! The nodes that have those revocations [set their flags](crate::node::write_back). A starting node counts its load as
+//! The nodes that have those revocations [set their markers](crate::node::write_back). A starting node counts its load as
 //! complete only once no such writer is left, and it has then read the logs again.
 
 use alloc::collections::BTreeMap;
@@ -15,7 +15,7 @@ use crate::node::purpose::CallPurpose;
 use crate::time::{Moment, Now};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A writer whose flag has not been renewed for this long is considered dead. The previous release may renew its flag
+/// A writer whose marker has not been renewed for this long is considered dead. The previous release may renew its marker
 /// only every 10 s.
 pub const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
 
@@ -28,7 +28,7 @@ pub(super) enum WriterCheck {
     Polling {
         /// [`Elapsed::NEVER`] while a read is in flight.
         next_read: Elapsed,
-        /// The flags of the last read, each with the time at which this node first saw it.
+        /// The markers of the last read, each with the time at which this node first saw it.
         writers: BTreeMap<Writer, Moment>,
     },
     /// No writer was left at this time. Only a later read of the logs includes the last writes.
@@ -98,7 +98,7 @@ impl WriterCheck {
         };
         *next_read = at.plus(POLL_INTERVAL);
 
-        // A failed read restarts the timeouts, because writers cannot renew their flags during an outage.
+        // A failed read restarts the timeouts, because writers cannot renew their markers during an outage.
         let earlier = core::mem::take(writers);
         let Some(others) = others else { return };
         let first_seen_at = |writer| earlier.get(&writer).copied().unwrap_or(now.boot);

@@ -175,7 +175,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             adapter.forget(origin.0.into()).await?;
             Reply::Done
         }
-        Op::Flag(..) | Op::Writers => unreachable!("no statistics are generated"),
+        Op::Marker(..) | Op::Writers => unreachable!("no statistics are generated"),
         Op::Heads => unreachable!("the head is compared after each command"),
     })
 }

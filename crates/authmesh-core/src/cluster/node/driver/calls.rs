@@ -48,7 +48,7 @@ pub(super) async fn execute_call(node: &Node, call: Call) -> Option<CallResult> 
             let server = registry.server;
             Some(CallResult::Members(Members { server, ..members }))
         }
-        Call::PublishFlag => node.publish_stats().await.then_some(CallResult::Done),
+        Call::PublishMarker => node.publish_stats().await.then_some(CallResult::Done),
         Call::Writers => node.read_writers().await.map(CallResult::Writers),
         Call::Forget(member) => {
             let forget = node.ports.members.forget(member.0.to_vec());

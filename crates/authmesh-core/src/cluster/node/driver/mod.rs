@@ -210,7 +210,7 @@ impl Driver {
             | Call::Register { .. }
             | Call::Members
             | Call::Forget(_)
-            | Call::PublishFlag
+            | Call::PublishMarker
             | Call::Writers => Span::none(),
         }
     }
