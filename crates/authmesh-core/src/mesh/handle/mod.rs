@@ -190,7 +190,7 @@ impl AuthMesh {
     #[must_use]
     #[doc(alias = "doubt")]
     pub fn revocation_warning(&self, target: &Target) -> Option<RevocationWarning> {
-        target.doubt(&self.0.revoker)
+        target.id_warning(&self.0.revoker)
     }
 
     /// Whether this node has accepted a token of the issuer that has no user ID and has not expired yet. Revoking a

@@ -284,7 +284,7 @@ impl AuthMesh {
 
         let find = |kind: &ProblemKind| problems.iter().find(|problem| problem.kind == kind.name);
         let redis_error = find(kinds::REDIS_UNAVAILABLE).map(|problem| problem.cause.clone());
-        let trouble = self.node().loading_error(redis_error).or_else(|| {
+        let error = self.node().loading_error(redis_error).or_else(|| {
             let problem = find(kinds::COMMITS_FAILING).or(find(kinds::CLOCK_WRONG))?;
             Some(format!("{}: {}", problem.summary, problem.cause))
         });
@@ -314,7 +314,7 @@ impl AuthMesh {
                 (None, true) => RedisHealth::Connected,
                 (Some(_), true) => RedisHealth::Unavailable,
             },
-            trouble,
+            trouble: error,
             validations: Validations {
                 total: counts.answers(),
                 successful: counts.accepted(),

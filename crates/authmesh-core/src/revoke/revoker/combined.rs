@@ -65,11 +65,11 @@ impl Claim {
     }
 
     /// A warning if the issuer's tokens probably never have this value.
-    pub(super) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
+    pub(super) fn id_warning(&self, revoker: &Revoker) -> Option<RevocationWarning> {
         // `id_formats` records the formats of claim values in the tokens that this node has verified.
         let formats = &revoker.shared.id_formats;
         let pointer = self.pointer(revoker).ok()?;
-        formats.doubt(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
+        formats.id_warning(&self.issuer, ScopeKind::Claim, Some(pointer), &self.value)
     }
 
     /// The JSON pointer of the claim. Fails for a named claim that the issuer's rules map to several pointers.
@@ -172,8 +172,8 @@ impl Scope {
             ScopeKind::Claim,
             ScopeKind::Client,
         ];
-        let rank = |scope: &Self| Some((order.iter().position(|kind| *kind == scope.kind)?, scope.id));
-        let (first, second) = match (rank(&one), rank(&other)) {
+        let sort_key = |scope: &Self| Some((order.iter().position(|kind| *kind == scope.kind)?, scope.id));
+        let (first, second) = match (sort_key(&one), sort_key(&other)) {
             (Some(a), Some(b)) if a < b => (one, other),
             (Some(a), Some(b)) if a > b => (other, one),
             _ => return Err(NOT_COMBINED),

@@ -509,25 +509,25 @@ impl Target {
     }
 
     /// A warning if the target probably matches no token, because its ID does not look like those in recent tokens.
-    pub(crate) fn doubt(&self, revoker: &Revoker) -> Option<RevocationWarning> {
+    pub(crate) fn id_warning(&self, revoker: &Revoker) -> Option<RevocationWarning> {
         let formats = &revoker.shared.id_formats;
         match &self.0 {
-            TargetKind::Exact(kind, issuer, value) => formats.doubt(issuer, *kind, None, value),
+            TargetKind::Exact(kind, issuer, value) => formats.id_warning(issuer, *kind, None, value),
             TargetKind::AnySpelling(kind, issuer, value) => {
                 let warnings = id::forms(value)
                     .into_iter()
-                    .map(|spelling| formats.doubt(issuer, *kind, None, &spelling));
-                // Warns only if every form is doubtful.
+                    .map(|spelling| formats.id_warning(issuer, *kind, None, &spelling));
+                // Warns only if every form has a warning.
                 warnings.collect::<Option<Vec<_>>>()?.pop()
             }
-            TargetKind::Claim(claim) => claim.doubt(revoker),
+            TargetKind::Claim(claim) => claim.id_warning(revoker),
             TargetKind::Both(both) => {
-                let first = both.0.doubt(revoker);
-                let second = both.1.doubt(revoker);
+                let first = both.0.id_warning(revoker);
+                let second = both.1.id_warning(revoker);
                 // A mismatch with the known ID formats says more than the warning that no formats are known yet.
                 first
                     .clone()
-                    .filter(|doubt| matches!(doubt, RevocationWarning::Unlike(_)))
+                    .filter(|warning| matches!(warning, RevocationWarning::Unlike(_)))
                     .or(second)
                     .or(first)
             }

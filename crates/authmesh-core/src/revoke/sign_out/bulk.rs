@@ -31,13 +31,14 @@ pub struct BulkResult {
     #[serde(flatten)]
     progress: BulkProgress,
     /// Number of committed revocations that probably match no token.
-    doubtful: u64,
+    #[serde(rename = "doubtful")]
+    id_warnings: u64,
     /// Whether the provider can also terminate the sessions. To terminate them, send the list again with
     /// `?provider=true`.
     provider: bool,
     /// The first revocation that probably matches no token: its index in the list, and the warning.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    first_doubt: Option<FirstWarning>,
+    #[serde(rename = "first_doubt", skip_serializing_if = "Option::is_none")]
+    first_id_warning: Option<FirstWarning>,
     /// The receipts of the committed revocations, in the order of the request. They omit the nodes in `confirmed_by`,
     /// and list at most 8 nodes in `missing`.
     receipts: Vec<SignOutReceipt>,
@@ -47,7 +48,8 @@ pub struct BulkResult {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 struct FirstWarning {
     at: usize,
-    doubt: String,
+    #[serde(rename = "doubt")]
+    warning: String,
 }
 
 impl SignOuts {
@@ -119,16 +121,16 @@ impl SignOuts {
             .filter(|entry| !entry.iter().any(SignOutReceipt::has_missing_nodes))
             .count() as u64;
         let mut warnings = entries().enumerate().filter_map(|(at, entry)| {
-            let doubt = entry.iter().find_map(|result| result.id_check.mismatch())?.to_owned();
-            Some(FirstWarning { at, doubt })
+            let warning = entry.iter().find_map(|result| result.id_check.mismatch())?.to_owned();
+            Some(FirstWarning { at, warning })
         });
-        let first_doubt = warnings.next();
-        let doubtful = u64::from(first_doubt.is_some()) + warnings.count() as u64;
+        let first_id_warning = warnings.next();
+        let id_warnings = u64::from(first_id_warning.is_some()) + warnings.count() as u64;
         Ok(BulkResult {
             progress,
-            doubtful,
+            id_warnings,
             provider: provider_can_terminate,
-            first_doubt,
+            first_id_warning,
             receipts: results,
         })
     }

@@ -14,15 +14,15 @@ pub struct IdCheck {
     /// node has not accepted any yet, or if `all_issuers` is set and the ID fits another issuer.
     pub(super) likely: Option<bool>,
     /// Explains why the ID probably matches no token, or why the ID could not be checked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) doubt: Option<String>,
+    #[serde(rename = "doubt", skip_serializing_if = "Option::is_none")]
+    pub(super) id_warning: Option<String>,
     /// A warning about a revocation that took effect, for example that its ID looks like a mistake.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) warning: Option<String>,
     /// Number of tokens that the revocation evicted from this node's L1 cache. Present only for a single revocation
     /// with `?count=true`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) verdicts: Option<u64>,
+    #[serde(rename = "verdicts", skip_serializing_if = "Option::is_none")]
+    pub(super) evicted_count: Option<u64>,
 }
 
 impl IdCheck {
@@ -36,26 +36,26 @@ impl IdCheck {
         warning: Option<String>,
         count_cached: bool,
     ) -> Self {
-        let verdicts = if count_cached {
+        let evicted_count = if count_cached {
             sign_outs.revoker.preview(target.clone()).await.ok()
         } else {
             None
         };
-        // `doubt` returns `Unlike` if the ID resembles no known ID, and another `RevocationWarning`
+        // `id_warning` returns `Unlike` if the ID resembles no known ID, and another `RevocationWarning`
         // if the node cannot tell.
-        let (likely, doubt) = match (
-            target.doubt(&sign_outs.revoker),
-            mistake.filter(|_| verdicts.unwrap_or(0) == 0),
+        let (likely, id_warning) = match (
+            target.id_warning(&sign_outs.revoker),
+            mistake.filter(|_| evicted_count.unwrap_or(0) == 0),
         ) {
             (Some(RevocationWarning::Unlike(reason)), _) | (_, Some(reason)) => (Some(false), Some(reason)),
-            (Some(doubt), None) => (None, Some(doubt.to_string())),
+            (Some(id_warning), None) => (None, Some(id_warning.to_string())),
             (None, None) => (Some(true), None),
         };
         Self {
             likely,
-            doubt,
+            id_warning,
             warning,
-            verdicts,
+            evicted_count,
         }
     }
 
@@ -64,7 +64,7 @@ impl IdCheck {
         if checks.iter().any(|check| check.likely == Some(true)) {
             for check in checks.iter_mut().filter(|check| check.likely != Some(true)) {
                 check.likely = None;
-                check.doubt = None;
+                check.id_warning = None;
             }
         }
     }
@@ -77,6 +77,6 @@ impl IdCheck {
 
     /// Returns the reason why the ID probably matches no token, if there is one.
     pub(super) fn mismatch(&self) -> Option<&str> {
-        self.doubt.as_deref().filter(|_| self.likely == Some(false))
+        self.id_warning.as_deref().filter(|_| self.likely == Some(false))
     }
 }

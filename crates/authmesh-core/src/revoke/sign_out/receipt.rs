@@ -300,15 +300,18 @@ fn describe_fast_clock(seconds: u64) -> Effect {
 fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
     let IdCheck {
         likely,
-        doubt,
+        id_warning,
         warning,
-        verdicts: evicted_count,
+        evicted_count,
     } = check;
-    // `doubt` is left out if it repeats `warning`.
-    let doubt = doubt.as_ref().filter(|_| doubt != warning).map(|doubt| match likely {
-        None => Effect::new(Effect::ID_WARNING, Info, "ID not checked: no tokens seen yet"),
-        Some(_) => Effect::new(Effect::ID_WARNING, Warning, doubt),
-    });
+    // `id_warning` is left out if it repeats `warning`.
+    let id_warning = id_warning
+        .as_ref()
+        .filter(|_| id_warning != warning)
+        .map(|id_warning| match likely {
+            None => Effect::new(Effect::ID_WARNING, Info, "ID not checked: no tokens seen yet"),
+            Some(_) => Effect::new(Effect::ID_WARNING, Warning, id_warning),
+        });
     let warning = warning
         .as_ref()
         .map(|text| Effect::new(Effect::ID_WARNING, Warning, text));
@@ -316,7 +319,7 @@ fn describe_id_check(check: &IdCheck) -> impl Iterator<Item = Effect> {
         let plural = if count == 1 { "" } else { "s" };
         Effect::new("evicted", Info, format!("{count} cached token{plural}"))
     });
-    [warning, doubt, evicted].into_iter().flatten()
+    [warning, id_warning, evicted].into_iter().flatten()
 }
 
 fn describe_commit(state: CommitState, is_single_copy: bool, is_forgotten_at_restart: bool) -> Effect {

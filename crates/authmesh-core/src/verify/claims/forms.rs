@@ -371,7 +371,7 @@ impl IdFormats {
 
     /// Returns a warning if a revocation of `value` probably matches no token of the issuer. `kind` says what `value`
     /// is, such as a subject or a session ID. For a non-standard claim, `pointer` is its JSON pointer.
-    pub(crate) fn doubt(
+    pub(crate) fn id_warning(
         &self,
         issuer: &str,
         kind: ScopeKind,
@@ -441,9 +441,9 @@ mod tests {
         forms
     }
 
-    fn doubt(forms: &IdFormats, subject: &str) -> Option<String> {
-        let doubt = forms.doubt(ISSUER, ScopeKind::Subject, None, subject);
-        doubt.map(|doubt| doubt.to_string())
+    fn id_warning(forms: &IdFormats, subject: &str) -> Option<String> {
+        let warning = forms.id_warning(ISSUER, ScopeKind::Subject, None, subject);
+        warning.map(|warning| warning.to_string())
     }
 
     #[test]
@@ -480,7 +480,7 @@ mod tests {
             (&[ACCOUNT], "shop:web", "is `system:` and a name"),
             (&["ann"], "Ann Miller", "is a name; you gave a string with spaces"),
         ] {
-            let found = doubt(&seen(tokens), given).unwrap();
+            let found = id_warning(&seen(tokens), given).unwrap();
             assert!(found.contains(says), "{given}: {found}");
             assert!(!found.contains(given), "{found}");
             assert!(tokens.iter().all(|token| !found.contains(token)), "{found}");
@@ -503,14 +503,14 @@ mod tests {
             (&["user_2b6fcd92a7d14f"], "user_KbafcdxyaUdiGf"),
             (&["ann"], "annamaria-smith2"),
         ] {
-            assert_eq!(doubt(&seen(tokens), given), None, "{given}");
+            assert_eq!(id_warning(&seen(tokens), given), None, "{given}");
         }
         // With too many formats, any value is plausible.
         let many: Vec<String> = (b'a'..=b'i')
             .map(|prefix| format!("{}|1", char::from(prefix)))
             .collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        assert_eq!(doubt(&seen(&many), UUID), None);
+        assert_eq!(id_warning(&seen(&many), UUID), None);
     }
 
     #[test]
@@ -524,16 +524,19 @@ mod tests {
 
     #[test]
     fn a_format_is_unknown_until_a_token_shows_it() {
-        assert!(doubt(&seen(&[]), "ann").unwrap().starts_with("ID not checked"));
+        assert!(id_warning(&seen(&[]), "ann").unwrap().starts_with("ID not checked"));
         let forms = seen(&["ann"]);
-        let session = forms.doubt(ISSUER, ScopeKind::Session, None, "s1").unwrap().to_string();
+        let session = forms
+            .id_warning(ISSUER, ScopeKind::Session, None, "s1")
+            .unwrap()
+            .to_string();
         assert_eq!(
             session,
             "the tokens of this issuer have no `sid`. Probably no token matches"
         );
-        let tenant = |value| forms.doubt(ISSUER, ScopeKind::Claim, Some("/org"), value);
+        let tenant = |value| forms.id_warning(ISSUER, ScopeKind::Claim, Some("/org"), value);
         assert_eq!(tenant("org_9b6fcd92a7d14f"), None);
         assert!(matches!(tenant("Acme Ltd"), Some(RevocationWarning::Unlike(_))));
-        assert_eq!(forms.doubt(ISSUER, ScopeKind::Claim, Some("/other"), "x"), None);
+        assert_eq!(forms.id_warning(ISSUER, ScopeKind::Claim, Some("/other"), "x"), None);
     }
 }

@@ -37,8 +37,8 @@ pub(super) async fn misses(State(app): State<AdminState>) -> Json<MissReport> {
 pub(super) struct HealthQuery {
     /// Lists only the issuers and files that have a problem.
     // A node can have thousands of issuers.
-    #[serde(default)]
-    troubled: bool,
+    #[serde(default, rename = "troubled")]
+    only_problems: bool,
 }
 
 /// The health of the node and of the files that it reloads.
@@ -50,21 +50,21 @@ pub(super) struct NodeHealth {
     /// The configured files that the node reloads when they change.
     files: Vec<FileStatus>,
     /// The error of the token records database. Present from a failed call until the database works again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    database_trouble: Option<String>,
+    #[serde(rename = "database_trouble", skip_serializing_if = "Option::is_none")]
+    database_error: Option<String>,
 }
 
 pub(super) async fn health(
     State(app): State<AdminState>,
-    Params(HealthQuery { troubled }): Params<HealthQuery>,
+    Params(HealthQuery { only_problems }): Params<HealthQuery>,
 ) -> Json<NodeHealth> {
-    let database_trouble = match &app.sign_outs.tokens {
+    let database_error = match &app.sign_outs.tokens {
         Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
         None => None,
     };
     let mut node = app.sign_outs.mesh.health();
     let mut files = app.files.status();
-    if troubled {
+    if only_problems {
         node.issuers
             .retain(|issuer| !issuer.on_trial && (!issuer.trusted || issuer.trouble.is_some()));
         files.retain(|file| file.trouble.is_some());
@@ -72,7 +72,7 @@ pub(super) async fn health(
     Json(NodeHealth {
         node,
         files,
-        database_trouble,
+        database_error,
     })
 }
 

@@ -139,7 +139,7 @@ async fn ready(State(app): State<Arc<ForwardState>>) -> (StatusCode, String) {
     let health = app.mesh.health();
     let missing_nodes = health.gossip.map(|gossip| gossip.waits_for).unwrap_or_default();
     let cause = match health.trouble {
-        Some(trouble) => format!(": {trouble}"),
+        Some(error) => format!(": {error}"),
         None if missing_nodes.is_empty() => String::new(),
         None => format!(
             ": this node is waiting for {}. Check /readyz on those nodes",
