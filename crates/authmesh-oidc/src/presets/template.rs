@@ -6,7 +6,12 @@ use std::collections::BTreeMap;
 pub(super) fn fill(template: &str, values: &BTreeMap<String, String>) -> Option<String> {
     let mut out = String::with_capacity(template.len() + 64);
     let mut rest = template;
-    while let Some((literal, name, remainder)) = split(rest)? {
+    while let Split::Parameter {
+        literal,
+        name,
+        remainder,
+    } = split(rest)?
+    {
         let value = values.get(name)?;
         // A value that is a URL has its own scheme.
         out.push_str(
@@ -28,7 +33,12 @@ pub(super) fn extract(template: &str, text: &str) -> Option<BTreeMap<String, Str
     let mut values = BTreeMap::new();
     let mut template = template;
     let mut text = text;
-    while let Some((literal, name, remainder)) = split(template)? {
+    while let Split::Parameter {
+        literal,
+        name,
+        remainder,
+    } = split(template)?
+    {
         text = text.strip_prefix(literal)?;
         let delimiter = remainder.split('{').next().unwrap_or_default();
         let end = match delimiter {
@@ -45,15 +55,28 @@ pub(super) fn extract(template: &str, text: &str) -> Option<BTreeMap<String, Str
     (template == text).then_some(values)
 }
 
-/// The text before the first parameter, its name, and what follows. `Some(None)` if there is no parameter,
-/// and `None` if a brace is unmatched.
-#[allow(clippy::type_complexity)]
-fn split(template: &str) -> Option<Option<(&str, &str, &str)>> {
+enum Split<'a> {
+    /// The first parameter's name, between the text before it and the text after it.
+    Parameter {
+        literal: &'a str,
+        name: &'a str,
+        remainder: &'a str,
+    },
+    NoParameter,
+}
+
+/// `None` if a brace is unmatched.
+fn split(template: &str) -> Option<Split<'_>> {
     let Some((literal, rest)) = template.split_once('{') else {
-        return (!template.contains('}')).then_some(None);
+        return (!template.contains('}')).then_some(Split::NoParameter);
     };
     let (name, remainder) = rest.split_once('}')?;
-    (!literal.contains('}') && !name.contains('{') && !name.is_empty()).then_some(Some((literal, name, remainder)))
+    let is_valid = !literal.contains('}') && !name.contains('{') && !name.is_empty();
+    is_valid.then_some(Split::Parameter {
+        literal,
+        name,
+        remainder,
+    })
 }
 
 #[cfg(test)]
