@@ -3,9 +3,10 @@
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
+use authmesh_sim::scenario::{Fault, Scenario, Trap};
 use authmesh_sim::simulate;
 
+use crate::links::{Node, Shard, cut, slow};
 use crate::{SEEDS, assert_seeds_hold};
 
 #[test]
@@ -116,7 +117,7 @@ fn a_node_starts_after_a_migration_during_a_failover() {
             (3914 * MS, Fault::Suspend(1, 6760 * MS)),
             (4166 * MS, Fault::SlowThenCut(0, 0, 1476 * MS, 2795 * MS)),
             (5268 * MS, Fault::Down(1, 3878 * MS)),
-            (5489 * MS, Fault::Link(0, 1, LinkFault::Cut, 1016 * MS)),
+            (5489 * MS, cut(Node(0), Shard(1), 1016 * MS)),
             (8492 * MS, fail_over(0, 0, 342)),
             (16_152 * MS, take_over(0, 1812)),
             (16_710 * MS, Fault::Move(3, 1, 1551 * MS)),
@@ -141,7 +142,7 @@ fn a_node_restarts_between_losses_of_data() {
             (13_758 * MS, Fault::Flush(1)),
             (15_351 * MS, Fault::Move(6, 0, 204 * MS)),
             (15_538 * MS, take_over(40, 1347)),
-            (15_630 * MS, Fault::Link(2, 0, LinkFault::Slow, 5038 * MS)),
+            (15_630 * MS, slow(Node(2), Shard(0), 5038 * MS)),
         ],
         ..Scenario::from_seed(seed)
     });

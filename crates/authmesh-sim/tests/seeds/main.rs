@@ -8,6 +8,7 @@ mod clocks;
 mod crashes;
 mod full_syncs;
 mod issuers;
+mod links;
 mod months;
 mod overflows;
 mod stale;
@@ -16,10 +17,12 @@ mod tags;
 use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Transports, Trap};
+use authmesh_sim::scenario::{Fault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 use authmesh_sim::trace::Seconds;
 use authmesh_sim::world::{Outcome, Tally};
+
+use links::{Node, Shard, cut};
 
 /// How many seeds an ordinary test runs.
 const SEEDS: u64 = if cfg!(debug_assertions) { 12 } else { 200 };
@@ -191,9 +194,9 @@ fn a_lost_commit_is_excused() {
         shards: 1,
         write_rate: 0,
         faults: vec![
-            (9 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 2 * SECOND)),
+            (9 * SECOND, cut(Node(1), Shard(0), 2 * SECOND)),
             (10 * SECOND, Fault::Burst(0)),
-            (10_500 * MS, Fault::Link(0, 0, LinkFault::Cut, 9 * SECOND)),
+            (10_500 * MS, cut(Node(0), Shard(0), 9 * SECOND)),
             (10_600 * MS, Fault::FlushAll),
         ],
         ..Scenario::with_nodes(seed, 2)

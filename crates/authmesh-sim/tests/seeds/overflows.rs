@@ -4,10 +4,11 @@ use authmesh_sim::checker::Violation;
 use authmesh_sim::clock::{MS, Nanos, SECOND};
 use authmesh_sim::node::{Overflow, QueueLimits};
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Direction, Fault, LinkFault, Scenario, Transports, Trap};
+use authmesh_sim::scenario::{Direction, Fault, Scenario, Transports, Trap};
 use authmesh_sim::simulate;
 
 use crate::assert_seeds_hold;
+use crate::links::{Node, Shard, cut};
 
 /// A deposed primary that accepts writes can violate these with all rules. A run ends before the audit that
 /// repeats a lost write-back.
@@ -61,11 +62,11 @@ fn pair(seed: u64, faults: Vec<(Nanos, Fault)>) -> Scenario {
 }
 
 fn cut_off_writer(seed: u64) -> Scenario {
-    pair(seed, vec![(18 * SECOND, Fault::Link(0, 0, LinkFault::Cut, 2 * SECOND))])
+    pair(seed, vec![(18 * SECOND, cut(Node(0), Shard(0), 2 * SECOND))])
 }
 
 fn older_reader(seed: u64) -> Scenario {
-    let mut scenario = pair(seed, vec![(18 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 2 * SECOND))]);
+    let mut scenario = pair(seed, vec![(18 * SECOND, cut(Node(1), Shard(0), 2 * SECOND))]);
     scenario.older_nodes = 1;
     scenario
 }
@@ -111,8 +112,8 @@ fn joiner_with_redis(seed: u64) -> Scenario {
     scenario.bounds.queues = Some(TINY_QUEUES);
     scenario.shards = 1;
     scenario.faults = vec![
-        (7 * SECOND, Fault::Link(0, 0, LinkFault::Cut, 30 * SECOND)),
-        (7 * SECOND, Fault::Link(1, 0, LinkFault::Cut, 30 * SECOND)),
+        (7 * SECOND, cut(Node(0), Shard(0), 30 * SECOND)),
+        (7 * SECOND, cut(Node(1), Shard(0), 30 * SECOND)),
         (16 * SECOND, Fault::Join(2)),
     ];
     scenario

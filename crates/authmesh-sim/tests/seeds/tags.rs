@@ -3,9 +3,10 @@
 use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::node::QueueLimits;
 use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Fault, LinkFault, Scenario, Trap};
+use authmesh_sim::scenario::{Fault, Scenario, Trap};
 use authmesh_sim::simulate;
 
+use crate::links::{Node, Shard, cut};
 use crate::{NOTICED_WITHIN, assert_seeds_hold};
 
 /// Reads are rare, so that invalidated records stay in L2 until a new node finds them.
@@ -46,7 +47,7 @@ fn overflow_beside_a_hanging_shard(seed: u64) -> Scenario {
     scenario.write_rate = 60;
     scenario.call_interval = 20 * MS;
     scenario.faults = vec![
-        (20 * SECOND, Fault::Link(2, 1, LinkFault::Cut, 20 * SECOND)),
+        (20 * SECOND, cut(Node(2), Shard(1), 20 * SECOND)),
         (20 * SECOND, Fault::Cut(0, 2, 11 * SECOND)),
         (20 * SECOND, Fault::Cut(1, 2, 11 * SECOND)),
     ];
