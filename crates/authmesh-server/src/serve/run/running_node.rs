@@ -103,7 +103,7 @@ impl RunningNode {
 
         // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
-            let router = logout::router(sign_out.clone(), budget, limits);
+            let router = logout::router(sign_out.mesh.clone(), budget, limits);
             serve("logout", socket, router, budget.connections);
         }
         if let Some((socket, credential)) = sockets.cache {

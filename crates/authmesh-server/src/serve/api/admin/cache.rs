@@ -17,11 +17,11 @@ use crate::serve::api::rest::responses::ChangeResult;
 const MAX_LIMIT_SECONDS: u64 = 24 * 3600;
 
 pub(super) async fn clear(State(app): State<AdminState>) -> Result<Json<ChangeResult>, Problem> {
-    Ok(Json(ChangeResult::new(app.sign_outs.mesh.clear().await?)))
+    Ok(Json(ChangeResult::new(app.mesh.clear().await?)))
 }
 
 pub(super) async fn cleanup(State(app): State<AdminState>) -> Json<CleanupCounts> {
-    Json(app.sign_outs.mesh.cleanup().await)
+    Json(app.mesh.cleanup().await)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -57,7 +57,7 @@ pub(super) async fn limit(
     }
     let max_age = Duration::from_secs(limit.max_age_seconds);
     let duration = Duration::from_secs(limit.for_seconds);
-    let mesh = &app.sign_outs.mesh;
+    let mesh = &app.mesh;
     let commit = mesh.limit_follower_caches(max_age, duration)?;
     mesh.limit_verdict_age(max_age, duration);
     Ok(Json(LimitResponse {
@@ -70,11 +70,8 @@ pub(super) async fn limit(
 
 pub(super) async fn remove_limit(State(app): State<AdminState>) -> Result<NoContent, Problem> {
     // A limit that lasts for no time replaces the current one.
-    let commit = app
-        .sign_outs
-        .mesh
-        .limit_follower_caches(Duration::ZERO, Duration::ZERO)?;
-    app.sign_outs.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
+    let commit = app.mesh.limit_follower_caches(Duration::ZERO, Duration::ZERO)?;
+    app.mesh.limit_verdict_age(Duration::ZERO, Duration::ZERO);
     // Without a commit, other nodes' followers only stay stricter, until it succeeds or the limit expires.
     commit.await;
     Ok(NoContent)

@@ -31,9 +31,9 @@ pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<Ke
             )
         })?;
     let jwks = match query.kid {
-        None => app.sign_outs.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
+        None => app.mesh.keys(issuer).await.map(|keys| keys.to_jwks()),
         Some(kid) => {
-            let key = app.sign_outs.mesh.key(issuer, &kid).await;
+            let key = app.mesh.key(issuer, &kid).await;
             key.map(|key| format!("{{\"keys\":[{}]}}", key.to_jwk()))
         }
     };

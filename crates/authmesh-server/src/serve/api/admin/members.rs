@@ -208,7 +208,7 @@ pub(super) async fn forget(
         ));
     }
 
-    let is_redis_down = app.sign_outs.mesh.health().redis == RedisHealth::Unavailable;
+    let is_redis_down = app.mesh.health().redis == RedisHealth::Unavailable;
     if is_redis_down && require_redis {
         return Err(Problem::new(
             problem::STORE_UNAVAILABLE,
@@ -216,7 +216,7 @@ pub(super) async fn forget(
         ));
     }
 
-    let result = app.sign_outs.mesh.forget_member(&member.incarnation).await;
+    let result = app.mesh.forget_member(&member.incarnation).await;
     let was_forgotten = result.map_err(store_problem)?;
     *app.member_cache.0.lock().await = None;
     if !was_forgotten {
@@ -233,7 +233,7 @@ pub(super) async fn forget(
 }
 
 async fn fetch_members(app: &AdminState) -> Result<Vec<Member>, Problem> {
-    app.sign_outs.mesh.members().await.map_err(store_problem)
+    app.mesh.members().await.map_err(store_problem)
 }
 
 fn store_problem(error: authmesh_core::ports::PortError) -> Problem {

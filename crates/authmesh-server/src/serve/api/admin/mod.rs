@@ -16,6 +16,7 @@ mod warm;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::AuthMesh;
 use axum::extract::{FromRef, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -45,6 +46,7 @@ pub(crate) use self::table::DOCUMENT;
 
 #[derive(Debug, Clone)]
 struct AdminState {
+    mesh: AuthMesh,
     access: Arc<AdminAccess>,
     /// The last hour of statistics, for the status page.
     history: History,
@@ -73,6 +75,7 @@ pub(crate) fn router(
 ) -> Router {
     let endpoints = table::endpoints();
     let app = AdminState {
+        mesh: sign_outs.mesh.clone(),
         access,
         history,
         sign_outs,
@@ -111,7 +114,7 @@ async fn guard(State(app): State<AdminState>, request: Request, next: Next) -> R
         return no_store(authorize_and_run(&app, caller, request, next).await);
     }
     if !app.access.is_sign_in_check(&request) {
-        audit::log_rejected_request(&app.sign_outs.mesh, &request);
+        audit::log_rejected_request(&app.mesh, &request);
     }
     let is_from_package = request.uri().path().split('/').nth(1) == Some("follow");
     let detail = match bearer(request.headers()) {

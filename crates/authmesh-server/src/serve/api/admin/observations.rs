@@ -50,7 +50,7 @@ pub(super) async fn observe(
     observation.sample = body.sample.unwrap_or(observation.sample);
     observation.peers = body.peers.unwrap_or(observation.peers);
     observation.channels = body.channels.unwrap_or(observation.channels);
-    let report = app.sign_outs.mesh.observe(observation).await.map_err(|error| {
+    let report = app.mesh.observe(observation).await.map_err(|error| {
         let kind = match error {
             ObserveError::Busy => problem::BUSY,
             _ => problem::SHUTTING_DOWN,

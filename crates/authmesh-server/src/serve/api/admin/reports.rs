@@ -13,7 +13,7 @@ use crate::serve::base::reload::FileStatus;
 use crate::serve::observe::trail::{self, NumberedEntry};
 
 pub(super) async fn stats(State(app): State<AdminState>) -> Json<Stats> {
-    Json(app.sign_outs.mesh.stats())
+    Json(app.mesh.stats())
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -24,12 +24,12 @@ pub(super) struct Namespaces {
 }
 
 pub(super) async fn namespaces(State(app): State<AdminState>) -> Json<Namespaces> {
-    let namespaces = app.sign_outs.mesh.cluster_namespaces().await;
+    let namespaces = app.mesh.cluster_namespaces().await;
     Json(Namespaces { namespaces })
 }
 
 pub(super) async fn misses(State(app): State<AdminState>) -> Json<MissReport> {
-    Json(app.sign_outs.mesh.misses())
+    Json(app.mesh.misses())
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -62,7 +62,7 @@ pub(super) async fn health(
         Some(tokens) => tokens.database_error().await.map(|error| error.to_string()),
         None => None,
     };
-    let mut node = app.sign_outs.mesh.health();
+    let mut node = app.mesh.health();
     let mut files = app.files.status();
     if only_problems {
         node.issuers

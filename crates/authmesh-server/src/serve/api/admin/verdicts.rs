@@ -51,7 +51,7 @@ pub(super) async fn invalidate(
     JsonBody(body): JsonBody<TokenRequest>,
 ) -> Result<Json<ChangeResult>, Problem> {
     let token = parse_token("token", &body.token)?;
-    let is_committed = app.sign_outs.mesh.verifier().invalidate(&token).await?;
+    let is_committed = app.mesh.verifier().invalidate(&token).await?;
     Ok(Json(ChangeResult::new(is_committed)))
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn explain(
     let token = parse_token("token", &body.token)?;
     let explanation = match (&body.path, forward) {
         (None, _) if body.method.is_some() || body.host.is_some() => Err("`method` and `host` require `path`"),
-        (None, _) => Ok(app.sign_outs.mesh.verifier().explain(&token).await),
+        (None, _) => Ok(app.mesh.verifier().explain(&token).await),
         (Some(_), None) => Err("this node has no routes"),
         (Some(path), Some(Extension(forward))) => {
             let request = RequestLine {

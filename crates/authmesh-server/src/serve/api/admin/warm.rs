@@ -92,9 +92,9 @@ pub(super) async fn refresh(
     let audit_subject = AuditSubject(body.issuer.clone().unwrap_or_else(|| "all issuers".to_owned()));
     let issuers: Vec<String> = match body.issuer {
         Some(issuer) => vec![issuer],
-        None => app.sign_outs.mesh.issuers().map(str::to_owned).collect(),
+        None => app.mesh.issuers().map(str::to_owned).collect(),
     };
-    let results = map_concurrently(issuers, app.sign_outs.mesh, |mesh, issuer| async move {
+    let results = map_concurrently(issuers, app.mesh, |mesh, issuer| async move {
         let result = mesh.refresh_keys(&issuer).await;
         (issuer, result)
     });
@@ -128,7 +128,7 @@ pub(super) async fn warm(
         .tokens
         .into_iter()
         .map(|token| text::token(&token).unwrap_or(token));
-    let outcomes = map_concurrently(tokens.collect(), app.sign_outs.mesh, |mesh, token| async move {
+    let outcomes = map_concurrently(tokens.collect(), app.mesh, |mesh, token| async move {
         mesh.verifier().verify(token.as_str()).await.map(drop)
     });
     let mut results = WarmResponse::default();

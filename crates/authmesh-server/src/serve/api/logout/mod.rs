@@ -10,7 +10,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CommitState, Fault, LogoutError};
+use authmesh_core::{AuthMesh, CommitState, Fault, LogoutError};
 use axum::Router;
 use axum::extract::rejection::FormRejection;
 use axum::extract::{DefaultBodyLimit, Form, FromRequest as _, Request, State};
@@ -23,7 +23,6 @@ use self::budget::Limiter;
 use crate::serve::Limits;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{oauth_error, oauth_no_store, unavailable, with_retry_after};
-use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::requests::traced;
 use crate::serve::observe::trail::with_client_address;
 
@@ -38,7 +37,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 struct LogoutState {
-    sign_outs: SignOutService,
+    mesh: AuthMesh,
     /// Enforces the [`Budget`].
     limiter: Limiter,
     /// The server's general limits, such as the request timeout.
@@ -51,9 +50,9 @@ struct LogoutForm {
     logout_token: String,
 }
 
-pub(crate) fn router(sign_outs: SignOutService, budget: Budget, limits: Limits) -> Router {
+pub(crate) fn router(mesh: AuthMesh, budget: Budget, limits: Limits) -> Router {
     let app = LogoutState {
-        sign_outs,
+        mesh,
         limiter: Limiter::new(budget),
         limits,
     };
@@ -92,7 +91,7 @@ async fn log_out(State(app): State<Arc<LogoutState>>, request: Request) -> Respo
     };
     // The provider has terminated the session itself, so only the tokens remain to be revoked.
     // `with_client_address` adds the caller's address to the audit trail.
-    let logout = app.sign_outs.mesh.back_channel_logout(body.logout_token.as_bytes());
+    let logout = app.mesh.back_channel_logout(body.logout_token.as_bytes());
     match tokio::time::timeout(app.limits.request_timeout, with_client_address(address, logout)).await {
         Ok(Ok(receipt)) if receipt.state == CommitState::Committed => StatusCode::OK.into_response(),
         Ok(Ok(_)) => unavailable(

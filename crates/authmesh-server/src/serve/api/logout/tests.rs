@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tower::ServiceExt as _;
 
 use super::*;
-use crate::serve::tests::{now, service_for};
+use crate::serve::tests::now;
 
 const ISSUER: &str = "https://login.example.com";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -61,7 +61,7 @@ impl LogoutFixture {
             .await
             .unwrap();
         let limits = Limits::default();
-        let app = router(service_for(&mesh), budget, limits);
+        let app = router(mesh.clone(), budget, limits);
         Self {
             key,
             source,

@@ -37,13 +37,13 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     let follower = app.clients.borrow().authenticate_follower(request.headers());
     let name = match follower {
         Ok(follower) => follower.name.clone(),
-        Err(error) => return error.to_response(&app.sign_outs.mesh, PATH, request.extensions().get::<PeerAddr>()),
+        Err(error) => return error.to_response(&app.mesh, PATH, request.extensions().get::<PeerAddr>()),
     };
     if request.uri().query() != Some("v=1") {
         let description = "this node supports only version 1 of the follow protocol: send `GET /follow?v=1`";
         return oauth_error(StatusCode::BAD_REQUEST, "invalid_request", description);
     }
-    let Some(mut stream) = app.sign_outs.mesh.follow() else {
+    let Some(mut stream) = app.mesh.follow() else {
         return unavailable(
             RETRY_AFTER,
             "this node has not loaded the revocations yet: try again, or connect to another node",

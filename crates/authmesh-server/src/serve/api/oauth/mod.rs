@@ -13,7 +13,7 @@ mod revoke;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{Refusal, Verification, Verifier, VerifyError};
+use authmesh_core::{AuthMesh, Refusal, Verification, Verifier, VerifyError};
 use authmesh_tower::rejection::Rejection;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
@@ -38,7 +38,7 @@ const BODY_LIMIT: usize = 64 << 10;
 
 #[derive(Debug)]
 pub(crate) struct OAuthState {
-    /// The node, with its token records and the means to sign users out at their providers.
+    mesh: AuthMesh,
     sign_outs: SignOutService,
     /// They change when the configuration is reloaded.
     clients: watch::Receiver<Arc<Clients>>,
@@ -102,6 +102,7 @@ impl OAuthState {
         limits: Limits,
     ) -> Arc<Self> {
         Arc::new(Self {
+            mesh: sign_outs.mesh.clone(),
             sign_outs,
             clients,
             endpoint_metrics,

@@ -70,7 +70,7 @@ impl OAuthState {
             Err(_) => return Err(timed_out()),
         };
         let client = self.clients.borrow().authenticate(&headers, &form);
-        let client = client.map_err(|error| error.to_response(&self.sign_outs.mesh, endpoint, peer.as_ref()))?;
+        let client = client.map_err(|error| error.to_response(&self.mesh, endpoint, peer.as_ref()))?;
         let token = form
             .token
             .take()

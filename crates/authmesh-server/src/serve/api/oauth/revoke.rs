@@ -24,7 +24,7 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
         Ok(request) => request,
         Err(response) => return response,
     };
-    if !app.sign_outs.mesh.has_room_for_services() {
+    if !app.mesh.has_room_for_services() {
         return table_full();
     }
 
@@ -113,7 +113,7 @@ impl OAuthState {
             && check_token(&client.verifier, token)
                 .await
                 .is_err_and(|error| error.fault() == Fault::Token)
-            && check_token(&self.sign_outs.mesh.verifier(), token).await.is_ok()
+            && check_token(&self.mesh.verifier(), token).await.is_ok()
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) async fn sign_in(
     }
     let is_https = tls.is_some() || headers.get("x-forwarded-proto").is_some_and(|proto| proto == "https");
     let Some((caller, set_cookie)) = app.access.sign_in(&credential, is_https) else {
-        audit::log_rejected_sign_in(&app.sign_outs.mesh, address.as_deref());
+        audit::log_rejected_sign_in(&app.mesh, address.as_deref());
         return Err(unauthorized("the credential is not an admin credential of this node"));
     };
     tracing::info!(target: "authmesh::audit", by = caller.name().unwrap_or("admin"), from = address,

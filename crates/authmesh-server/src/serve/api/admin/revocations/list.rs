@@ -60,10 +60,7 @@ pub(crate) async fn list(
         if query.kind.is_some() || query.after.is_some() {
             return Err(bad_query("`newest=true` cannot be combined with `kind` or `after`"));
         }
-        let revocations = app
-            .sign_outs
-            .mesh
-            .newest_revocations(query.limit.unwrap_or(DEFAULT_LIMIT));
+        let revocations = app.mesh.newest_revocations(query.limit.unwrap_or(DEFAULT_LIMIT));
         return Ok(Json(RevocationPage {
             marks: revocations,
             next: None,
@@ -78,7 +75,7 @@ pub(crate) async fn list(
             .parse()
             .map_err(|_| bad_query("`after` must be the value of `next` from the previous page"))
     });
-    let page = app.sign_outs.mesh.revocations(RevocationQuery {
+    let page = app.mesh.revocations(RevocationQuery {
         kind: kind.transpose()?,
         after: after.transpose()?,
         limit: query.limit.unwrap_or(DEFAULT_LIMIT),
@@ -94,6 +91,6 @@ pub(crate) async fn explain(
     JsonBody(body): JsonBody<ExplainRequest>,
 ) -> Result<Json<ExplainResponse>, Problem> {
     let parsed = body.parse_target(&app.sign_outs)?;
-    let revocations = app.sign_outs.mesh.revocations_for(parsed.target).await?;
+    let revocations = app.mesh.revocations_for(parsed.target).await?;
     Ok(Json(ExplainResponse { marks: revocations }))
 }

@@ -40,11 +40,10 @@ impl OAuthState {
         let headers = std::mem::take(request.headers_mut());
         let follower = self.clients.borrow().authenticate_follower(&headers);
         let peer = request.extensions().get::<PeerAddr>();
-        let follower = follower.map_err(|error| error.to_response(&self.sign_outs.mesh, path, peer))?;
+        let follower = follower.map_err(|error| error.to_response(&self.mesh, path, peer))?;
         let Some(rules) = follower.rules.clone() else {
             let description = unknown_audience(&follower.name);
-            self.sign_outs
-                .mesh
+            self.mesh
                 .set_problem(FOLLOWER_REFUSED, Some(&follower.name), Some(&description));
             return Err(forbidden(&description));
         };

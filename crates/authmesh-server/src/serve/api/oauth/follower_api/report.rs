@@ -25,7 +25,7 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     let follower = app.clients.borrow().authenticate_follower(request.headers());
     let follower = match follower {
         Ok(follower) => follower,
-        Err(error) => return error.to_response(&app.sign_outs.mesh, PATH, request.extensions().get()),
+        Err(error) => return error.to_response(&app.mesh, PATH, request.extensions().get()),
     };
     let report = match app.read_json::<Report>(request).await {
         Ok(report) => report,
@@ -37,13 +37,12 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
     let problem = follower.rules.is_none().then(|| unknown_audience(&follower.name));
     // An unready worker gets no requests, so it makes no calls that the node could refuse.
     if problem.is_some() && report.has_setup_error() {
-        app.sign_outs
-            .mesh
+        app.mesh
             .set_problem(FOLLOWER_REFUSED, Some(&follower.name), problem.as_deref());
     }
     let services = &app.endpoint_metrics.services;
     let increase = services.record(&follower.name, report, Instant::now(), SystemClock.exactly().wall);
-    app.sign_outs.mesh.count_follower_checks(increase.hits, increase.misses);
+    app.mesh.count_follower_checks(increase.hits, increase.misses);
     Json(problem.map_or_else(|| json!({}), |problem| json!({ "problem": problem }))).into_response()
 }
 
@@ -74,7 +73,7 @@ fn sync_followers(app: &OAuthState, without_audience: &mut BTreeSet<String>) {
         .map(|follower| follower.name.clone())
         .collect();
     for name in without_audience.difference(&refused) {
-        app.sign_outs.mesh.set_problem(FOLLOWER_REFUSED, Some(name), None);
+        app.mesh.set_problem(FOLLOWER_REFUSED, Some(name), None);
     }
     *without_audience = refused;
 }

@@ -55,7 +55,7 @@ async fn handle<T: DeserializeOwned, F: Future<Output = PlanResult>>(
             "this follower may not sign users out: add {name} to server.followers_may_sign_out"
         ));
     }
-    if !app.sign_outs.mesh.has_room_for_services() {
+    if !app.mesh.has_room_for_services() {
         return table_full();
     }
     let planner = Planner {
