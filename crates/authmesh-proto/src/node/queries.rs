@@ -102,8 +102,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.startup.awaited_writers()
     }
 
-    /// The marker for [`Call::PublishMarker`](super::Call::PublishMarker): whether this node has revocations that a table in
-    /// Redis may lack.
+    /// The marker for [`Call::PublishMarker`](super::Call::PublishMarker): whether this node has revocations that a
+    /// table in Redis may lack.
     #[must_use]
     pub const fn is_writing_back(&self) -> bool {
         self.writer_marker.is_set()
@@ -251,8 +251,8 @@ impl<S: SafetyRules> NodeMachine<S> {
         self.membership.roster().all_know_kind(now, number)
     }
 
-    /// The longest token lifetime that this node accepts, [encoded](crate::announced::lifetime) as a message kind. Nodes
-    /// announce it to each other in the list of the message kinds that they support.
+    /// The longest token lifetime that this node accepts, [encoded](crate::announced::lifetime) as a message kind.
+    /// Nodes announce it to each other in the list of the message kinds that they support.
     #[must_use]
     pub fn announced_lifetime(&self) -> Option<u16> {
         self.guarantees.announced_lifetime()

@@ -16,8 +16,8 @@ use crate::log::Head;
 use crate::log_reader::{LogReader, OpenedEntry};
 use crate::time::{Moment, Now};
 
-/// The statements that a busy cluster gossips are all near the end of its long logs. So a search goes back in steps, for
-/// as long as it lacks a statement. The last step reaches [`lookback`](crate::commit::CommitConfig::lookback).
+/// The statements that a busy cluster gossips are all near the end of its long logs. So a search goes back in steps,
+/// for as long as it lacks a statement. The last step reaches [`lookback`](crate::commit::CommitConfig::lookback).
 const LOOKBACK_SECONDS: [u64; 4] = [20, 160, 320, 640];
 /// Each page keeps Redis and this node busy for milliseconds, and requests wait behind it.
 const MAX_RUNNING_SEARCHES: usize = 2;

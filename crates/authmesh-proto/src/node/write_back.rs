@@ -21,8 +21,8 @@ use crate::time::{Moment, Now};
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a writer renews its marker, which shows that it is alive, and restores a marker that Redis has lost.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// Clears the marker if a repair goes on without writing, for example because a log entry cannot be applied. Longer than
-/// the 10 s after which a failed write-back is retried.
+/// Clears the marker if a repair goes on without writing, for example because a log entry cannot be applied. Longer
+/// than the 10 s after which a failed write-back is retried.
 const MAX_WRITE_PAUSE: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Default)]
@@ -102,8 +102,8 @@ impl WriterMarker {
         }
     }
 
-    /// Sets, renews or clears the marker in Redis, if that is due. `is_writing` says whether a repair or a commit is still
-    /// at work on a table.
+    /// Sets, renews or clears the marker in Redis, if that is due. `is_writing` says whether a repair or a commit is
+    /// still at work on a table.
     pub(super) fn update(&mut self, now: Now, at: Elapsed, is_writing: impl FnOnce() -> bool, outbox: &mut Outbox) {
         if self.in_flight || self.next_check.is_none_or(|due| at < due) {
             return;

@@ -34,7 +34,8 @@ impl Node {
         let version = self.machine.is_writing_back().then_some(id.0.to_be_bytes());
         let marker = Op::Marker(self.machine.origin(), version);
         self.has_published_marker |= call == Call::PublishMarker;
-        // A real node publishes its statistics as often as it registers, which corrects a marker that a failover restored.
+        // A real node publishes its statistics as often as it registers, which corrects a marker that a failover
+        // restored.
         if self.has_published_marker && matches!(call, Call::Register { .. }) {
             self.start_call(Job::IgnoreResponse, marker.clone(), timeout);
         }

@@ -35,8 +35,8 @@ pub enum L2Validity {
     Expired(Record, Unix),
     /// No node can use the value, so a lock may replace it.
     Outdated,
-    /// This node cannot prove that the record is newer than the invalidations of its tags. Other nodes may remember more
-    /// of the log, so only a new value may replace it.
+    /// This node cannot prove that the record is newer than the invalidations of its tags. Other nodes may remember
+    /// more of the log, so only a new value may replace it.
     Unproven,
     /// A writer is changing the key's data in the database, so nothing may be cached.
     OnHold,

@@ -78,8 +78,8 @@ impl Lease {
         self.deferred.poll_timeout()
     }
 
-    /// Cancels or executes the deferred invalidations that are decided. `have_all_responded` gets the time of a deferral
-    /// and its `last_proof`.
+    /// Cancels or executes the deferred invalidations that are decided. `have_all_responded` gets the time of a
+    /// deferral and its `last_proof`.
     pub(super) fn resolve_deferred(
         &mut self,
         now: Now,

@@ -1,9 +1,9 @@
 //! Tracks this node's statements from their submission until every node has them, and reports their progress.
 //!
-//! A member confirms a revocation by gossip if SWIM reaches the revocation's origin, and otherwise by a *notice* through
-//! Redis. A member is *overdue* if it was missing from a receipt, and has sent this node nothing since. It has probably
-//! crashed, so later callers need not wait long for it. That is a guess, and so it never commits a revocation or
-//! completes a receipt.
+//! A member confirms a revocation by gossip if SWIM reaches the revocation's origin, and otherwise by a *notice*
+//! through Redis. A member is *overdue* if it was missing from a receipt, and has sent this node nothing since. It has
+//! probably crashed, so later callers need not wait long for it. That is a guess, and so it never commits a revocation
+//! or completes a receipt.
 
 mod lease_waits;
 mod notices;

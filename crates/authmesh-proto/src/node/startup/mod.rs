@@ -435,7 +435,8 @@ impl Startup {
         self.is_cut_off = self.outage.record_call(now.boot, has_response || self.must_join());
     }
 
-    /// Whether the node has read every table, but cannot follow the logs because Redis rejects writes. That is an outage.
+    /// Whether the node has read every table, but cannot follow the logs because Redis rejects writes. That is an
+    /// outage.
     fn has_unproven_copy(&self, log_reader: &LogReader) -> bool {
         let mut unfollowed = log_reader.ids().filter(|id| log_reader.watermark(*id).is_none());
         !log_reader.loaded() && unfollowed.all(|id| self.unproven_tables.contains(&id))

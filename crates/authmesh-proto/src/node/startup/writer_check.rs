@@ -1,7 +1,7 @@
 //! Keeps a starting node from trusting tables in Redis that still lack revocations.
 //!
-//! The nodes that have those revocations [set their markers](crate::node::write_back). A starting node counts its load as
-//! complete only once no such writer is left, and it has then read the logs again.
+//! The nodes that have those revocations [set their markers](crate::node::write_back). A starting node counts its load
+//! as complete only once no such writer is left, and it has then read the logs again.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -15,8 +15,8 @@ use crate::node::purpose::CallPurpose;
 use crate::time::{Moment, Now};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A writer whose marker has not been renewed for this long is considered dead. The previous release may renew its marker
-/// only every 10 s.
+/// A writer whose marker has not been renewed for this long is considered dead. The previous release may renew its
+/// marker only every 10 s.
 pub const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The progress of a starting node's check for writers.

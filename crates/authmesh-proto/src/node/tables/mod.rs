@@ -184,9 +184,9 @@ impl Tables {
 
 // Merges a table into this node's revocations.
 impl Tables {
-    /// Compares a table with this node's revocations, and queues it for [`Tables::merge_batch`]. `new_buckets` comes from
-    /// [`ReadTable::apply_log_only`]. Revocations are not applied if they expired before `expiry_cutoff`, and are not
-    /// written back if they expired before `expired_by`.
+    /// Compares a table with this node's revocations, and queues it for [`Tables::merge_batch`]. `new_buckets` comes
+    /// from [`ReadTable::apply_log_only`]. Revocations are not applied if they expired before `expiry_cutoff`, and are
+    /// not written back if they expired before `expired_by`.
     pub(super) fn queue_merge(
         &mut self,
         now: Now,

@@ -1,7 +1,7 @@
 //! Lets a new node learn from the log when its tags were invalidated.
 //!
-//! The table in Redis stores no positions, so a loaded tag counts as invalidated at the head. Without the entries before
-//! that head, a deploy would load every value with such a tag again.
+//! The table in Redis stores no positions, so a loaded tag counts as invalidated at the head. Without the entries
+//! before that head, a deploy would load every value with such a tag again.
 
 use alloc::collections::BTreeMap;
 
