@@ -162,6 +162,8 @@ pub enum Defect {
     LaterEntriesOmitted,
     /// A full sync omits invalidations that only a deposed primary may have.
     DeposedEntriesOmitted,
+    /// A node takes over the counters of a spared member, although its log may lack that member's entries.
+    AnchorsIgnored,
     /// A node waits an hour for a crashed member that has never confirmed it.
     StrangersKept,
     /// A joining node is ready as soon as it has loaded the revocations.
@@ -212,12 +214,13 @@ impl Defect {
     pub const FOR_DEPLOYMENTS: [Self; 2] = [Self::StrangersKept, Self::ReadyBeforeJoin];
 
     /// Defects in what a full sync sends to a new node.
-    pub const FOR_FULL_SYNCS: [Self; 5] = [
+    pub const FOR_FULL_SYNCS: [Self; 6] = [
         Self::OldInvalidationsSent,
         Self::SyncBeforeLoad,
         Self::UnknownHeadTrusted,
         Self::LaterEntriesOmitted,
         Self::DeposedEntriesOmitted,
+        Self::AnchorsIgnored,
     ];
 
     /// Defects that need more random seeds than a test can run. For the first, two primaries must alternate while a tag
@@ -361,6 +364,7 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::KnownHeads => Defect::UnknownHeadTrusted,
                 SafetyRule::ReadBeforeHead => Defect::LaterEntriesOmitted,
                 SafetyRule::DoubtBeforeLoss => Defect::DeposedEntriesOmitted,
+                SafetyRule::RequireAnchors => Defect::AnchorsIgnored,
                 SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,

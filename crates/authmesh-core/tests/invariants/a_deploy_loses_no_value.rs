@@ -87,20 +87,75 @@ async fn a_new_node_repeats_no_invalidation_from_before_redis_was_emptied() {
     assert_value_survives(&testbed.site("c").await).await;
 }
 
-/// A deposed primary may have accepted the invalidation, and its origin cannot repeat it.
 #[tokio::test(start_paused = true)]
-async fn a_new_node_gets_an_invalidation_from_just_before_a_loss_only_for_a_minute() {
-    for (start_after, expected) in [(SETTLED_WITHIN, 1), (PAST_REPEATS, 0)] {
-        let (testbed, [a, _b]) = Testbed::with_sites().await;
-        store(&a, "lost").await;
-        a.mesh.leave().await;
-        testbed.cluster.wipe();
-        pass(start_after).await;
+async fn a_new_node_is_spared_an_invalidation_from_just_before_a_loss_once_its_origin_has_repeated_it() {
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    store(&a, "lost").await;
+    testbed.cluster.wipe();
+    pass(PAST_REPEATS + SETTLED_WITHIN).await;
 
-        let c = testbed.site("c").await;
-        pass(SETTLED_WITHIN).await;
-        assert_eq!(c.mesh.stats().counts.gossip_applied, expected, "{start_after:?}");
+    let c = testbed.site("c").await;
+    pass(SETTLED_WITHIN).await;
+    assert_eq!(c.mesh.stats().counts.gossip_applied, 0);
+}
+
+/// A deposed primary may have accepted the invalidation after the new log began.
+#[tokio::test(start_paused = true)]
+async fn a_new_node_gets_an_invalidation_from_just_before_a_loss_that_its_origin_cannot_repeat() {
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    store(&a, "lost").await;
+    a.mesh.leave().await;
+    testbed.cluster.wipe();
+    pass(PAST_REPEATS + SETTLED_WITHIN).await;
+
+    let c = testbed.site("c").await;
+    pass(SETTLED_WITHIN).await;
+    assert_eq!(c.mesh.stats().counts.gossip_applied, 1);
+}
+
+/// The only member is a spared node. It has replaced a node that removed the key.
+async fn cluster_after_deploy(testbed: &Testbed) -> Site {
+    let a = testbed.site("a").await;
+    until("a is coherent", || a.is_coherent()).await;
+    for _ in 0..MANY {
+        cache(&a.mesh).remove(KEY).await.unwrap();
     }
+
+    let b = testbed.site("b").await;
+    pass(SETTLED_WITHIN).await;
+    a.mesh.leave().await;
+    pass(SETTLED_WITHIN).await;
+    b
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_at_another_primary_serves_no_value_whose_invalidation_the_members_were_spared() {
+    let mut testbed = Testbed::new();
+    let deposed = Testbed::at(testbed.issuer.clock()).cluster;
+    let writer = node("writer", &deposed, &testbed.issuer).await;
+    let value = CacheValue::new("old".to_owned());
+    cache(&writer).insert(KEY, value).await.unwrap();
+    writer.leave().await;
+    let _b = cluster_after_deploy(&testbed).await;
+
+    testbed.cluster = deposed;
+    let c = testbed.site("c").await;
+    until("c is coherent", || c.is_coherent()).await;
+    assert_eq!(cache(&c.mesh).get(KEY).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_value_survives_a_start_in_an_outage_after_a_deploy() {
+    let testbed = Testbed::new();
+    let b = cluster_after_deploy(&testbed).await;
+    store(&b, "kept").await;
+    pass(SETTLED_WITHIN).await;
+
+    testbed.cluster.set_available(false);
+    let c = testbed.site("c").await;
+    pass(SETTLED_WITHIN).await;
+    testbed.cluster.set_available(true);
+    assert_value_survives(&c).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::message::{InvalidationId, MemberInfo, Speaks};
 use super::{Loss, UnloggedChannels};
-use crate::ident::{ChannelId, Epoch, Origin, StatementId};
+use crate::ident::{ChannelId, Epoch, Origin, Position, StatementId};
 use crate::statement::{Revocation, Statement};
 use crate::time::Moment;
 
@@ -196,6 +196,8 @@ pub enum Action {
     InvalidateChannel(ChannelId),
     /// Invalidate the channel's data in L1, unless this node has every statement.
     InvalidateIfMissed(ChannelId, Loss),
+    /// Use no L2 value of the channel until its log is known to have this position of a member.
+    RequireAnchor(ChannelId, Position),
     /// Flush the channel's L2. Its log lacks invalidations that a member could not supply.
     Flush(ChannelId),
     /// This statement was evicted from the ring buffer before it had a position.

@@ -70,6 +70,8 @@ impl CounterSet {
 pub(super) struct OriginCounters {
     pub(super) sets: BTreeMap<ChannelId, CounterSet>,
     pub(super) updated_at: Moment,
+    /// When this node sent the last request to which the origin has responded.
+    pub(super) alive_at: Moment,
     /// Whether the counters include statements that this node never received.
     pub(super) has_skipped: bool,
 }
@@ -109,6 +111,8 @@ pub(super) struct RecentStatements {
     pub(super) buckets: BTreeMap<(u8, u8), u64>,
     pub(super) store: StatementStore,
     pub(super) origins: BTreeMap<Origin, OriginCounters>,
+    /// When this node last took over the counters of statements that it never received.
+    pub(super) skipped_at: Option<Moment>,
     /// The IDs of recent invalidations of whole channels.
     pub(super) invalidation_ids: BTreeSet<InvalidationId>,
     /// The same IDs, oldest first.
@@ -127,6 +131,7 @@ impl RecentStatements {
             buckets: BTreeMap::new(),
             store: StatementStore::default(),
             origins: BTreeMap::new(),
+            skipped_at: None,
             invalidation_ids: BTreeSet::new(),
             ids_by_age: VecDeque::new(),
         }
@@ -157,6 +162,21 @@ impl RecentStatements {
     /// Whether a statement counts as applied that this node never received. It may be a revocation.
     pub(super) fn has_skipped(&self) -> bool {
         self.origins.values().any(|entry| entry.has_skipped)
+    }
+
+    /// Whether this node has skipped statements that it would otherwise still keep for its members.
+    pub(super) fn lacks_recent_statements(&self, now: Moment) -> bool {
+        self.skipped_at.is_some_and(|at| now.since(at) <= self.retention)
+    }
+
+    pub(super) fn note_alive(&mut self, origin: &Origin, at: Moment) {
+        if let Some(entry) = self.origins.get_mut(origin) {
+            entry.alive_at = entry.alive_at.max(at);
+        }
+    }
+
+    pub(super) fn alive_at(&self, origin: &Origin) -> Moment {
+        self.origins.get(origin).map_or(Moment::ORIGIN, |entry| entry.alive_at)
     }
 
     /// Counts a statement as applied, and keeps it so that other members can fetch it.
@@ -305,6 +325,7 @@ impl RecentStatements {
         }
 
         if !stale_channels.is_empty() {
+            self.skipped_at = Some(now);
             self.discard_changes();
         }
         stale_channels
@@ -471,6 +492,18 @@ mod tests {
         assert!(recent.has_skipped());
         recent.trim(at(3602), |_| false);
         assert!(!recent.has_skipped());
+    }
+
+    #[test]
+    fn skipped_statements_count_as_recent_for_the_retention() {
+        let mut member = RecentStatements::new(LIFE, 100, 10, true);
+        member.offer(at(1), &invalidation(1), Arrival::Log);
+        let mut recent = RecentStatements::new(LIFE, 100, 10, true);
+        assert!(!recent.lacks_recent_statements(at(2)));
+
+        recent.adopt_counters(at(2), &member.counters());
+        assert!(recent.lacks_recent_statements(at(602)));
+        assert!(!recent.lacks_recent_statements(at(603)));
     }
 
     #[test]

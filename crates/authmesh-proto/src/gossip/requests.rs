@@ -3,17 +3,18 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::coverage::{BEHIND, Coverage, NamedHeads};
+use super::coverage::{Coverage, StoredInvalidation};
 use super::message::{
     AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
+use super::positions::{MAX_ANCHORS_BYTES, NamedHeads, ResponderPositions};
 use super::round::LENGTH_BYTES;
 use super::{Action, Event, Gossip, NodeData, target_of};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{Revocation, RevocationKey};
-use crate::time::Now;
+use crate::time::{Moment, Now};
 
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
 const MAX_CHANGE_BYTES: usize = 28;
@@ -216,11 +217,7 @@ impl Gossip {
         data: NodeData<'_>,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
-        let heads = NamedHeads::from_wire(counters);
-        let coverage = data
-            .logs
-            .map(|logs| logs.coverage(now.boot, &heads))
-            .unwrap_or_default();
+        let (coverage, positions) = self.compare_logs(now.boot, counters, data).unwrap_or_default();
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
 
         let is_first_page = after.is_none();
@@ -228,21 +225,19 @@ impl Gossip {
         let mut differing = Vec::new();
         if is_first_page {
             my_counters = self.recent.counters();
-            // A node that has lost Redis will not catch up soon.
-            if coverage.is_behind() && now.boot < self.proof_deadline() {
-                my_counters.push(BEHIND);
-            }
             differing = Self::differing_buckets(digests, data.revocations);
             // Upper estimates of the encoded sizes.
             let counter_bytes: usize = my_counters.iter().map(|entry| 20 + 20 * entry.channels.len()).sum();
-            space = space.saturating_sub(counter_bytes + 2 * differing.len());
+            let anchor_bytes = MAX_ANCHORS_BYTES * usize::from(!positions.anchors.is_empty());
+            space = space.saturating_sub(counter_bytes + anchor_bytes + 2 * differing.len());
+            positions.append_to(&mut my_counters);
         }
 
         let mut statements = Vec::new();
         let mut next = None;
         let mut last = after;
         for (id, statement) in self.recent.store.after(after.and_then(WireStatementId::parse)) {
-            if !applied.contains(&id) && !self.is_covered(&id, statement, &coverage) {
+            if !applied.contains(&id) && !self.is_covered(now.boot, &id, statement, &coverage) {
                 if statement.len() + LENGTH_BYTES > space {
                     next = last.or(Some(WireStatementId::FIRST));
                     break;
@@ -263,9 +258,37 @@ impl Gossip {
         }
     }
 
+    /// `None`: one of the two nodes has no Redis, or the requester is of an older release.
+    fn compare_logs(
+        &self,
+        now: Moment,
+        counters: &[AppliedCounters],
+        data: NodeData<'_>,
+    ) -> Option<(Coverage, ResponderPositions)> {
+        let logs = data.logs?;
+        let coverage = logs.coverage(&NamedHeads::from_wire(counters)?);
+
+        let mut positions = ResponderPositions::default();
+        if self.recent.lacks_recent_statements(now) {
+            positions.anchors = logs.anchors();
+        }
+        // A node that has lost Redis will not catch up soon.
+        positions.is_behind = coverage.is_behind() && now < self.proof_deadline();
+        Some((coverage, positions))
+    }
+
     /// A revocation is never covered.
-    fn is_covered(&self, id: &StatementId, statement: &[u8], coverage: &Coverage) -> bool {
-        target_of(statement).is_some_and(|target| coverage.covers(id.channel, target, self.recent.store.placement(id)))
+    fn is_covered(&self, now: Moment, id: &StatementId, statement: &[u8], coverage: &Coverage) -> bool {
+        let Some(target) = target_of(statement) else {
+            return false;
+        };
+        let is_own = id.origin == self.me.origin;
+        coverage.covers(StoredInvalidation {
+            channel: id.channel,
+            target,
+            placement: self.recent.store.placement(id),
+            origin_alive_at: if is_own { now } else { self.recent.alive_at(&id.origin) },
+        })
     }
 
     /// The buckets (channel, bucket) whose digest differs from the requester's.

@@ -30,9 +30,16 @@ impl Start {
         }
     }
 
-    /// Call this when the node has joined, or a call to Redis has failed.
+    /// Call this when the node has joined.
     pub(super) const fn end(&mut self) {
         self.ends_at = Moment::ORIGIN;
+    }
+
+    /// Call this when a call to Redis has failed, or a member's lease no longer comes from Redis.
+    pub(super) const fn on_redis_failing(&mut self) {
+        if self.loaded_at.is_none() {
+            self.end();
+        }
     }
 
     pub(super) const fn on_loaded(&mut self, now: Moment) {
@@ -102,10 +109,18 @@ mod tests {
     }
 
     #[test]
-    fn the_end_resumes_a_sync() {
+    fn a_failing_redis_resumes_a_sync() {
         let mut start = with_postponed_sync();
-        start.end();
+        start.on_redis_failing();
         assert_eq!(start.take_resumed(at(2)), [MEMBER].into());
+    }
+
+    #[test]
+    fn a_failing_redis_does_not_end_the_start_after_the_load() {
+        let mut start = Start::begin(at(0));
+        start.on_loaded(at(1));
+        start.on_redis_failing();
+        assert!(start.is_running(at(2)));
     }
 
     #[test]

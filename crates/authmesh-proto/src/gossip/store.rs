@@ -1,6 +1,6 @@
 //! Stores encoded statements in one contiguous buffer, so that a burst needs only about 100 bytes per revocation.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::ops::Bound::{Included, Unbounded};
 
@@ -124,6 +124,15 @@ impl StatementStore {
 
     pub(super) fn all_positioned(&self) -> bool {
         self.queues.values().flatten().all(StatementSpan::is_positioned)
+    }
+
+    /// The origins of the pending invalidations that were added at or before `cutoff`.
+    pub(super) fn pending_origins(&self, cutoff: Moment) -> BTreeSet<Origin> {
+        let is_overdue = |span: &StatementSpan| {
+            !span.is_positioned() && span.class == StatementClass::DataInvalidation && span.added_at <= cutoff
+        };
+        let queues = self.queues.iter().filter(|(_, queue)| queue.iter().any(is_overdue));
+        queues.map(|((origin, _), _)| *origin).collect()
     }
 
     pub(super) fn has_origin(&self, origin: &Origin) -> bool {

@@ -3,6 +3,7 @@
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
+use super::anchor::Anchor;
 use super::{Action, Continuity, LogReaderConfig};
 use crate::ident::{ChannelId, Epoch, Position};
 use crate::log::Head;
@@ -20,6 +21,8 @@ pub(super) struct ChannelState {
     pub(super) watermark: Option<Head>,
     /// The head of the last load, from which this node has followed the log.
     pub(super) loaded_head: Option<Position>,
+    /// No L2 value may be used until the log is known to have this position of a member.
+    pub(super) anchor: Option<Anchor>,
     /// The epochs that this node followed earlier, oldest first.
     pub(super) past_epochs: VecDeque<Epoch>,
     /// The most recently applied positions, each with the time when it was applied. The last one is the watermark.
@@ -61,6 +64,7 @@ pub(super) enum Phase {
     Current,
     Suspect { due: Moment },
     ReadingLog,
+    SeekingAnchor(Position),
     LoadingTable(LoadPurpose),
     Recommitting { expected: Option<Epoch> },
     StartingEpoch,
@@ -108,6 +112,7 @@ impl ChannelState {
         Self {
             watermark: None,
             loaded_head: None,
+            anchor: None,
             past_epochs: VecDeque::new(),
             recent: VecDeque::new(),
             phase: Phase::Suspect { due: now },
@@ -131,6 +136,7 @@ impl ChannelState {
     pub(super) fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Suspect { due } => Some(due),
+            Phase::Current if self.anchor.is_some() => Some(self.next_repair),
             Phase::Current if self.dirty => {
                 let start = self.next_epoch_start.max(self.next_repair);
                 Some(self.reload_at.map_or(start, |at| at.min(start)))
@@ -217,6 +223,7 @@ impl ChannelState {
     pub(super) fn advance(&mut self, now: Moment, head: Head) {
         self.has_unreadable_entry = false;
         self.watermark = Some(head);
+        self.anchor.take_if(|anchor| anchor.position == head.position);
         if self.recent.len() == MAX_RECENT_POSITIONS {
             self.recent.pop_front();
         }
@@ -259,6 +266,7 @@ impl ChannelState {
                 self.past_epochs.pop_front();
             }
             self.past_epochs.push_back(watermark.epoch());
+            self.anchor.take_if(|anchor| anchor.is_missing);
         }
         self.recent.clear();
         self.loaded_head = Some(head.position);
@@ -308,9 +316,13 @@ impl ChannelState {
 
     pub(super) fn start_repair(&mut self, id: ChannelId, now: Moment, config: &LogReaderConfig) -> Action {
         self.next_repair = now.plus(config.repair_period);
-        match self.watermark {
-            None => self.load(id, LoadPurpose::Join),
-            Some(watermark) => {
+        match (self.watermark, self.anchor) {
+            (None, _) => self.load(id, LoadPurpose::Join),
+            (Some(_), Some(anchor)) if self.phase == Phase::Current => {
+                self.phase = Phase::SeekingAnchor(anchor.position);
+                Action::ReadLog(id, anchor.position)
+            }
+            (Some(watermark), _) => {
                 self.phase = Phase::ReadingLog;
                 Action::ReadLog(id, watermark.position)
             }

@@ -5,7 +5,8 @@
 //! - A channel is *suspect* if the node may have missed an entry. A *repair* then reads the log or the revocation table
 //!   to catch up.
 //! - A channel is *dirty* while it waits for a new epoch that invalidates its cached values.
-//! - A channel is *settled* while it is neither dirty nor in need of a repair.
+//! - An *anchor* is a member's position that the log must have, in place of invalidations that this node never got.
+//! - A channel is *settled* while it is neither dirty nor in need of a repair, and awaits no anchor.
 //! - A *Redis proof* is a set of reads that show that the node had applied all logs at some instant.
 //!
 //! This is a pure state machine. The event loop decrypts the entries, gives them to [`LogReader::handle`], executes the
@@ -21,6 +22,7 @@
 //! | the same epoch without the watermark | the log lost writes. The log reader loads, commits the missing revocations, **starts an epoch**, and adopts it |
 //! | an epoch that this node followed earlier, or a lower L2 generation although the log was not recreated and no epoch has started since | the log lost the start of an epoch. The log reader handles this as lost writes |
 //! | another epoch, older than the watermark by more than a minute | an old log was restored. The log reader handles this as lost writes |
+//! | no anchor, and no later epoch | this node and the member follow different primaries. The log reader handles this as lost writes |
 //! | an entry that cannot be decrypted | renews no lease, since the entry's content is unknown. The log reader needs a complete revocation table, and a **new epoch** that invalidates whatever the entry may have invalidated |
 //! | a statement of an unknown kind | renews no lease: only a newer version knows what the statement invalidates |
 //!
@@ -36,10 +38,12 @@ use crate::queue::take_first;
 use crate::statement::{Statement, StatementBody, StatementError};
 use crate::time::Moment;
 
+mod anchor;
 mod channel;
 pub(crate) mod io;
 mod state_hash;
 
+use anchor::Anchor;
 use channel::{ChannelState, LoadPurpose, Phase};
 pub(crate) use io::Continuity;
 pub use io::{Action, Event, Input, LogReaderConfig, OpenedEntry, OpenedPayload, Refused, Slice};
@@ -129,7 +133,7 @@ impl LogReader {
     #[must_use]
     pub fn settled(&self, channel: ChannelId) -> Option<Head> {
         let channel = &self.channels[channel.index()];
-        (channel.phase == Phase::Current && !channel.dirty)
+        (channel.phase == Phase::Current && !channel.dirty && channel.anchor.is_none())
             .then_some(channel.watermark)
             .flatten()
     }
@@ -165,6 +169,22 @@ impl LogReader {
         if channel.phase == Phase::Current {
             channel.suspect(now);
         }
+    }
+
+    /// Keeps a channel unsettled until its log is known to have a member's position. Call [`LogReader::tick`] next.
+    pub(crate) fn require_anchor(&mut self, id: ChannelId, position: Position) {
+        let channel = &mut self.channels[id.index()];
+        let is_later = channel.anchor.is_none_or(|anchor| anchor.position.id < position.id);
+        if is_later && !channel.knows(&position) {
+            channel.anchor = Some(Anchor::new(position));
+        }
+    }
+
+    /// The position on which this node relies for the invalidations that it never got.
+    pub(crate) fn anchor(&self, id: ChannelId) -> Option<Position> {
+        let channel = &self.channels[id.index()];
+        let awaited = channel.anchor.map(|anchor| anchor.position);
+        awaited.or(channel.watermark.map(|head| head.position))
     }
 
     /// Whether a head that was read proves that nothing is missing: it is the watermark, or was the watermark until a
@@ -344,8 +364,10 @@ impl LogReader {
 
     fn on_slice(&mut self, now: Moment, id: ChannelId, sent_at: Moment, slice: Option<Slice>) {
         let channel = &mut self.channels[id.index()];
-        if channel.phase != Phase::ReadingLog {
-            return;
+        match channel.phase {
+            Phase::ReadingLog => {}
+            Phase::SeekingAnchor(position) => return self.on_anchor_slice(now, id, position, slice),
+            _ => return,
         }
         let (Some(slice), Some(watermark)) = (slice, channel.watermark) else {
             channel.retry_after(now, self.config.retry_period);
@@ -387,6 +409,26 @@ impl LogReader {
                 self.load(id, LoadPurpose::Reload)
             }
             None => self.on_lost_writes(now, id, Some(head.epoch())),
+        }
+    }
+
+    /// Handles a read from the anchor at `position`. Notifications may have been ignored meanwhile, so a repair follows.
+    fn on_anchor_slice(&mut self, now: Moment, id: ChannelId, position: Position, slice: Option<Slice>) {
+        let channel = &mut self.channels[id.index()];
+        let Some(slice) = slice else {
+            return channel.retry_after(now, self.config.retry_period);
+        };
+        channel.phase = Phase::Suspect { due: now };
+
+        let followed_head = slice.head.filter(|head| channel.follows(head.epoch()));
+        let Some(anchor) = channel.anchor.as_mut().filter(|anchor| anchor.position == position) else {
+            return;
+        };
+        if anchor.is_covered_by(&slice) {
+            channel.anchor = None;
+        } else if let Some(head) = followed_head {
+            anchor.is_missing = true;
+            self.on_lost_writes(now, id, Some(head.epoch()));
         }
     }
 

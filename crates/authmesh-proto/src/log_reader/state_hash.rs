@@ -61,6 +61,7 @@ impl ChannelState {
             watermark,
             // Only full syncs use it, and the model checker of the logs runs none.
             loaded_head: _,
+            anchor,
             past_epochs,
             recent: _,
             phase,
@@ -83,7 +84,7 @@ impl ChannelState {
         } = self;
 
         watermark.map(|head| (head.place(), head.position)).hash(hasher);
-        past_epochs.hash(hasher);
+        (anchor, past_epochs).hash(hasher);
         match phase {
             Phase::Suspect { due } => ms_until(now, *due).hash(hasher),
             phase => phase.hash(hasher),

@@ -66,6 +66,11 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.l2.on_miss(channel, now.boot);
                     self.on_loss(now, channel, loss, shared);
                 }
+                gossip::Action::RequireAnchor(..) if !self.rules.on(SafetyRule::RequireAnchors) => {}
+                gossip::Action::RequireAnchor(channel, position) => {
+                    self.log_reader.require_anchor(channel, position);
+                    self.outbox.wake_log_reader();
+                }
                 gossip::Action::Flush(_) if !self.rules.on(SafetyRule::InheritFlags) => {}
                 gossip::Action::Flush(channel) => self.flushes.flag_channel(channel, &self.rules, &mut self.outbox),
                 gossip::Action::Evicted(statement) => self.on_evicted(&statement),

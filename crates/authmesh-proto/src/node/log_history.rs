@@ -1,14 +1,18 @@
 //! Tells gossip how far this node has read the logs, and what the heads of a new member cover.
 
 use alloc::collections::BTreeMap;
-use core::ops::RangeInclusive;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{SafetyRule, SafetyRules};
-use crate::gossip::coverage::{ChannelCoverage, ChannelHeads, Coverage, Logs, NamedHeads};
+use crate::gossip::coverage::{ChannelCoverage, Coverage, Doubt, Logs};
+use crate::gossip::positions::{Anchors, ChannelHeads, NamedHeads};
 use crate::ident::{ChannelId, Position};
 use crate::log_reader::LogReader;
 use crate::time::Moment;
+
+/// Doubts do not overlap, so this many outlast the statements that gossip keeps.
+const MAX_DOUBTS: usize = 16;
 
 /// When this node has read flushes, and when it has continued in logs that may have lost writes.
 #[derive(Debug, Clone)]
@@ -16,7 +20,8 @@ pub(super) struct LogHistory {
     /// For how long a deposed primary may accept commits.
     takeover_time: Duration,
     flushed_at: BTreeMap<ChannelId, Moment>,
-    doubted: BTreeMap<ChannelId, RangeInclusive<Moment>>,
+    /// Oldest first.
+    doubts: BTreeMap<ChannelId, Vec<Doubt>>,
 }
 
 impl LogHistory {
@@ -24,7 +29,7 @@ impl LogHistory {
         Self {
             takeover_time,
             flushed_at: BTreeMap::new(),
-            doubted: BTreeMap::new(),
+            doubts: BTreeMap::new(),
         }
     }
 
@@ -34,19 +39,18 @@ impl LogHistory {
 
     /// Call this when the node adopts or reloads a log that may lack its watermark.
     pub(super) fn record_loss(&mut self, channel: ChannelId, now: Moment) {
-        let takeover_began = now.since(Moment::ORIGIN).saturating_sub(self.takeover_time);
-        let start = self
-            .doubted(channel, now)
-            .map_or(Moment::ORIGIN.plus(takeover_began), |earlier| *earlier.start());
-        self.doubted.insert(channel, start..=now);
+        let takeover_began = Moment::ORIGIN.plus(now.since(Moment::ORIGIN).saturating_sub(self.takeover_time));
+        let doubts = self.doubts.entry(channel).or_default();
+        let overlapped = doubts.pop_if(|last| *last.reads.end() >= takeover_began);
+        doubts.push(Doubt {
+            reads: overlapped.map_or(takeover_began, |earlier| *earlier.reads.start())..=now,
+            repeated_by: now.plus(self.takeover_time),
+        });
+        doubts.drain(..doubts.len().saturating_sub(MAX_DOUBTS));
     }
 
-    /// The period in which this node may have read from a deposed primary. The doubt ends when every origin has had the
-    /// time to adopt the log and repeat its invalidations. This node need not have read those repeats, because its own
-    /// load may have skipped them.
-    fn doubted(&self, channel: ChannelId, now: Moment) -> Option<RangeInclusive<Moment>> {
-        let period = self.doubted.get(&channel)?;
-        (now.since(*period.end()) <= self.takeover_time).then(|| period.clone())
+    fn doubts(&self, channel: ChannelId) -> &[Doubt] {
+        self.doubts.get(&channel).map_or(&[], Vec::as_slice)
     }
 }
 
@@ -73,22 +77,25 @@ impl<S: SafetyRules> Logs for FollowedLogs<'_, S> {
             let watermark = self.reader.watermark(channel)?.position;
             Some((channel, ChannelHeads { loaded, watermark }))
         });
-        heads.collect()
+        NamedHeads(heads.collect())
     }
 
-    fn coverage(&self, now: Moment, heads: &NamedHeads) -> Coverage {
+    fn coverage(&self, heads: &NamedHeads) -> Coverage {
         let mut coverage = Coverage::default();
-        for (channel, heads) in heads.iter() {
+        for (&channel, heads) in &heads.0 {
             let passed_at = self
                 .passed_at(channel, &heads.watermark)
                 .or_else(|| self.passed_at(channel, &heads.loaded));
             let own_watermark = self.reader.watermark(channel);
 
             if let Some(passed_at) = passed_at {
-                let doubted = self.history.doubted(channel, now);
+                let doubts = match self.rules.on(SafetyRule::DoubtBeforeLoss) {
+                    true => self.history.doubts(channel).to_vec(),
+                    false => Vec::new(),
+                };
                 let channel_coverage = ChannelCoverage {
                     passed_at,
-                    doubted: doubted.filter(|_| self.rules.on(SafetyRule::DoubtBeforeLoss)),
+                    doubts,
                     flushed_at: self.history.flushed_at.get(&channel).copied(),
                 };
                 coverage.add(channel, channel_coverage);
@@ -97,6 +104,12 @@ impl<S: SafetyRules> Logs for FollowedLogs<'_, S> {
             }
         }
         coverage
+    }
+
+    fn anchors(&self) -> Anchors {
+        let channels = self.reader.ids();
+        let anchors = channels.filter_map(|channel| Some((channel, self.reader.anchor(channel)?)));
+        anchors.collect()
     }
 }
 
@@ -118,21 +131,33 @@ mod tests {
         history
     }
 
-    #[test]
-    fn the_minute_before_a_loss_is_doubted_for_a_minute() {
-        let history = with_losses(&[100]);
-        assert_eq!(history.doubted(CHANNEL, at(160)), Some(at(40)..=at(100)));
-        assert_eq!(history.doubted(CHANNEL, at(161)), None);
+    fn doubt(from: u64, to: u64) -> Doubt {
+        Doubt {
+            reads: at(from)..=at(to),
+            repeated_by: at(to + 60),
+        }
     }
 
     #[test]
-    fn a_second_loss_extends_a_doubt_that_has_not_ended() {
-        assert_eq!(with_losses(&[10, 70]).doubted(CHANNEL, at(70)), Some(at(0)..=at(70)));
-        assert_eq!(with_losses(&[10, 71]).doubted(CHANNEL, at(71)), Some(at(11)..=at(71)));
+    fn the_minute_before_a_loss_is_doubted() {
+        assert_eq!(with_losses(&[100]).doubts(CHANNEL), [doubt(40, 100)]);
+    }
+
+    #[test]
+    fn a_second_loss_within_a_minute_extends_the_doubt() {
+        assert_eq!(with_losses(&[10, 70]).doubts(CHANNEL), [doubt(0, 70)]);
+        assert_eq!(with_losses(&[10, 71]).doubts(CHANNEL), [doubt(0, 10), doubt(11, 71)]);
+    }
+
+    #[test]
+    fn the_oldest_doubts_are_forgotten() {
+        let history = with_losses(&Vec::from_iter((1..=20).map(|number| 100 * number)));
+        assert_eq!(history.doubts(CHANNEL).len(), MAX_DOUBTS);
+        assert_eq!(history.doubts(CHANNEL)[0], doubt(440, 500));
     }
 
     #[test]
     fn a_loss_concerns_one_channel() {
-        assert_eq!(with_losses(&[100]).doubted(ChannelId::new(1).unwrap(), at(100)), None);
+        assert_eq!(with_losses(&[100]).doubts(ChannelId::new(1).unwrap()), []);
     }
 }

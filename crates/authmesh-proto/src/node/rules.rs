@@ -81,8 +81,10 @@ pub enum SafetyRule {
     KnownHeads,
     /// A full sync omits only what the responder had read before it passed the named head.
     ReadBeforeHead,
-    /// Soon after lost writes, a full sync omits nothing that the responder may have read from a deposed primary.
+    /// A full sync omits nothing that the responder may have read from a deposed primary, until its origin has repeated it.
     DoubtBeforeLoss,
+    /// A node that takes over the counters of a spared member checks that its logs have that member's positions.
+    RequireAnchors,
     /// A node without Redis flushes its own L2 when it has missed statements.
     FlushPrivateL2,
     /// A flush replaces the invalidations that Redis may have lost, and that their origin has forgotten.

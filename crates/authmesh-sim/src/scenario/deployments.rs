@@ -61,7 +61,8 @@ impl Scenario {
         scenario
     }
 
-    /// Rolling updates of a busy cache. Either its logs are short, or Redis was emptied earlier.
+    /// Rolling updates of a busy cache. Its logs are short, or Redis was emptied earlier, or a deposed primary still
+    /// responds.
     #[must_use]
     pub fn busy_rollouts(seed: u64) -> Self {
         let mut rng = Rng::new(seed ^ 0xb5_9107);
@@ -88,6 +89,15 @@ impl Scenario {
             scenario.call_interval = 40 * MS;
             scenario.faults.push((at, Fault::FlushAll));
             at += DOUBTED_WITHIN;
+        } else if rng.per_mille(300) {
+            scenario.log_cap = 4096;
+            let take_over = Fault::TakeOver {
+                shard: 0,
+                lose: rng.index(3) * 4,
+                linger: 20 * SECOND,
+                writes: true,
+            };
+            scenario.faults.push((at - SECOND, take_over));
         } else {
             scenario.log_cap = rng.between(4, 24) as usize;
         }

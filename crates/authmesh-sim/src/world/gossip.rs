@@ -262,7 +262,7 @@ impl World {
         let Some(request) = self.network.pending.remove(&request_id) else {
             return;
         };
-        self.check_omissions(run.0, request.requester, request.exchange, &response);
+        self.check_omissions(run, request.requester, request.exchange, &response);
         let is_lost = !request.by_stream && self.draw_loss();
         // A stream needs both directions.
         let is_broken = request.by_stream && !self.can_reach(request.requester.0, run.0);

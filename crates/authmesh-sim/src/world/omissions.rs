@@ -87,13 +87,17 @@ impl Omissions {
         prefix
     }
 
-    /// The first of these statements that is no invalidation, or that the requester's logs neither have nor replace.
-    fn find_uncovered(&self, request: &SyncRequest, omitted: &[StatementId]) -> Option<StatementId> {
+    /// The first of these statements that is no invalidation, or that the logs neither have nor replace.
+    pub(super) fn find_uncovered(
+        &self,
+        watermarks: &BTreeMap<ChannelId, Nonce>,
+        omitted: &[StatementId],
+    ) -> Option<StatementId> {
         let mut prefixes = BTreeMap::new();
         omitted.iter().copied().find(|id| {
             let prefix = prefixes
                 .entry(id.channel)
-                .or_insert_with(|| self.prefix(request.watermarks.get(&id.channel).copied()));
+                .or_insert_with(|| self.prefix(watermarks.get(&id.channel).copied()));
             self.invalidated_at
                 .get(id)
                 .is_none_or(|at| !prefix.statements.contains(id) && prefix.outdated_at < Some(*at))
@@ -118,11 +122,11 @@ impl World {
         self.omissions.requests.insert((run, exchange), request);
     }
 
-    pub(super) fn check_omissions(&mut self, responder: usize, requester: RunId, exchange: u64, response: &[u8]) {
+    pub(super) fn check_omissions(&mut self, responder: RunId, requester: RunId, exchange: u64, response: &[u8]) {
         let Some(request) = self.omissions.requests.remove(&(requester, exchange)) else {
             return;
         };
-        let gossip = self.hosts[responder]
+        let gossip = self.hosts[responder.0]
             .node
             .as_ref()
             .and_then(|node| node.machine.gossip());
@@ -144,16 +148,21 @@ impl World {
             .filter_map(|bytes| Some(Statement::decode(bytes).ok()?.id))
             .collect();
         // The requester takes over the flags, and flushes those channels itself.
-        let omitted: Vec<StatementId> = gossip
-            .recent_ids()
-            .filter(|id| !sent.contains(id) && !request.lists(id) && !dirty.contains(&id.channel.number()))
-            .collect();
+        let is_lacking =
+            |id: &StatementId| !sent.contains(id) && !request.lists(id) && !dirty.contains(&id.channel.number());
+        let omitted: Vec<StatementId> = gossip.recent_ids().filter(is_lacking).collect();
         self.tally.omitted += omitted.len() as u64;
 
-        if let Some(id) = self.omissions.find_uncovered(&request, &omitted) {
+        // An older release gets no anchors. In a month, the members would have forgotten the statements anyway.
+        if !self.hosts[requester.0].runs_older_version && !self.month.is_active {
+            self.spared.on_omitted(requester, &omitted);
+            self.spared.on_full_sync(responder, requester, is_lacking);
+        }
+
+        if let Some(id) = self.omissions.find_uncovered(&request.watermarks, &omitted) {
             let message = format!(
-                "node {responder} omits {} of {:?}, which the log of node {} lacks",
-                id.counter, id.origin, requester.0
+                "node {} omits {} of {:?}, which the log of node {} lacks",
+                responder.0, id.counter, id.origin, requester.0
             );
             let topics = vec![Topic::Channel(id.channel)];
             self.fail("4: a full sync omits only what the logs cover", topics, message);

@@ -9,12 +9,14 @@ use crate::{NOTICED_WITHIN, SEEDS, assert_seeds_hold};
 
 const DELETES_NO_VALUE: &str = "availability: a start deletes no value";
 const OMITS_ONLY_COVERED: &str = "4: a full sync omits only what the logs cover";
+const COVERS_SPARED: &str = "4: a log covers what a member was spared";
 
 #[test]
 fn rollouts_of_a_busy_cache_delete_no_value() {
     let tally = assert_seeds_hold(0..SEEDS, Scenario::busy_rollouts);
     assert!(tally.calm_starts > 2 * SEEDS, "{tally:?}");
     assert!(tally.omitted > 100 * SEEDS, "{tally:?}");
+    assert!(tally.inherited > 10 * SEEDS, "{tally:?}");
 }
 
 /// The third node starts `delay` after a replica has taken over.
@@ -47,6 +49,24 @@ fn start_beside_deposed_primary(seed: u64) -> Scenario {
     }
 }
 
+/// Two rolling updates run while some pods still use a deposed primary.
+fn rollouts_beside_deposed_primary(seed: u64) -> Scenario {
+    let has_takeover = |scenario: &Scenario| {
+        let mut faults = scenario.faults.iter();
+        faults.any(|(_, fault)| matches!(fault, Fault::TakeOver { .. }))
+    };
+    let mut scenarios = (1000 * seed..).map(Scenario::busy_rollouts);
+    Scenario {
+        deposed_writes: true,
+        ..scenarios.find(has_takeover).unwrap()
+    }
+}
+
+#[test]
+fn rollouts_beside_a_deposed_primary_hold() {
+    assert_seeds_hold(0..SEEDS, rollouts_beside_deposed_primary);
+}
+
 fn violated(scenario: &Scenario, defect: Option<Defect>) -> Option<&'static str> {
     let violation = simulate(scenario, EnabledRules { defect }).violation;
     violation.map(|violation| violation.invariant)
@@ -58,6 +78,7 @@ fn the_checker_notices_every_missing_rule_of_full_syncs() {
         let (scenario, invariant): (fn(u64) -> Scenario, _) = match defect {
             Defect::UnknownHeadTrusted | Defect::LaterEntriesOmitted => (start_after_failover, OMITS_ONLY_COVERED),
             Defect::DeposedEntriesOmitted => (start_beside_deposed_primary, OMITS_ONLY_COVERED),
+            Defect::AnchorsIgnored => (rollouts_beside_deposed_primary, COVERS_SPARED),
             _ => (Scenario::busy_rollouts, DELETES_NO_VALUE),
         };
 

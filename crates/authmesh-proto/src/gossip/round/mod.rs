@@ -194,6 +194,12 @@ impl Gossip {
     /// Polls one member. Pushes the new statements `unsent`, or if there are none, those that it has yet to confirm.
     /// Returns the exchange ID, or `None` if the member has no address.
     pub(super) fn poll_member(&mut self, now: Moment, origin: Origin, unsent: &[StatementId]) -> Option<u64> {
+        let should_speed_up = false;
+        self.send_poll(now, origin, unsent, should_speed_up)
+    }
+
+    /// `should_speed_up`: the member should return to full speed.
+    fn send_poll(&mut self, now: Moment, origin: Origin, unsent: &[StatementId], should_speed_up: bool) -> Option<u64> {
         let to = self
             .view
             .member_info(&origin)
@@ -221,7 +227,7 @@ impl Gossip {
             since: self.view.get(&origin)?.synced_version,
             push: pushed.iter().map(|(_, statement)| statement.to_vec()).collect(),
             confirm: to_confirm.iter().map(|id| (id.channel.number(), id.counter)).collect(),
-            evidence: member_should_poll || self.view.needs_evidence(now, &self.config),
+            evidence: should_speed_up || member_should_poll || self.view.needs_evidence(now, &self.config),
         });
 
         let exchange = self.allocate_exchange();

@@ -15,6 +15,8 @@ use crate::time::Moment;
 pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
 /// With fewer rounds per lease, a node never polls slowly: after a missed proof, it could not collect evidence in time.
 const MIN_ROUNDS_PER_LEASE: u32 = 10;
+/// A log that still lacks a pushed invalidation after this time is not the log to which the origin writes.
+const MAX_COMMIT_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(in crate::gossip) enum Pace {
@@ -64,6 +66,18 @@ impl Gossip {
     pub(in crate::gossip) fn poll_with_proof(&mut self, now: Moment) {
         if matches!(self.pace, Pace::Slow { next_poll } if now >= next_poll) {
             self.next_round = now;
+        }
+    }
+
+    /// Makes the members return to full speed whose invalidations were not in the logs at the time of a Redis proof.
+    /// Such a member may write to a deposed primary, and would lose its batch in a crash.
+    pub(in crate::gossip) fn alert_undelivered_origins(&mut self, now: Moment, proven: Moment) {
+        let cutoff = Moment::ORIGIN.plus(proven.since(Moment::ORIGIN).saturating_sub(MAX_COMMIT_TIME));
+        for origin in self.recent.store.pending_origins(cutoff) {
+            if self.is_up(&origin) {
+                let should_speed_up = true;
+                self.send_poll(now, origin, &[], should_speed_up);
+            }
         }
     }
 

@@ -116,3 +116,26 @@ fn a_poll_carries_an_invalidation_whose_push_was_lost() {
     net.redis(&[1, 2], 2);
     assert!(has_arrived(&net, id));
 }
+
+/// Node 2 has got an invalidation of node 1 by gossip, and then Redis has proved its logs current three times.
+fn after_push(is_in_log: bool) -> Net {
+    let mut net = quiet_pair();
+    let id = net.invalidate_data(1, 0);
+    net.run(10 * MS);
+    if is_in_log {
+        let statement = Statement::decode(net.node(2).gossip.recent.statement(&id).unwrap()).unwrap();
+        net.input(2, Input::Logged(statement));
+    }
+    net.redis(&[1, 2], 3);
+    net
+}
+
+#[test]
+fn a_node_stops_batching_when_a_members_log_lacks_its_invalidation() {
+    assert!(!after_push(false).node(1).gossip.is_polling_slowly());
+}
+
+#[test]
+fn a_node_keeps_batching_while_the_members_logs_have_its_invalidations() {
+    assert!(after_push(true).node(1).gossip.is_polling_slowly());
+}

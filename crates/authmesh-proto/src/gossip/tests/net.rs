@@ -8,8 +8,9 @@ use std::vec::Vec;
 use core::time::Duration;
 
 use crate::crypto::{KeyRing, Namer, ScopeKind};
-use crate::gossip::coverage::{Coverage, Logs, NamedHeads};
+use crate::gossip::coverage::{Coverage, Logs};
 use crate::gossip::message::Response;
+use crate::gossip::positions::{Anchors, NamedHeads};
 use crate::gossip::{Action, Event, Gossip, GossipConfig, Input, MemberInfo, NodeData, Registered, Speaks};
 use crate::ident::{ChannelId, EntryName, Origin, ScopeId, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
@@ -64,8 +65,12 @@ impl Logs for UnreadLogs {
         NamedHeads::default()
     }
 
-    fn coverage(&self, _now: Moment, _heads: &NamedHeads) -> Coverage {
+    fn coverage(&self, _heads: &NamedHeads) -> Coverage {
         Coverage::default()
+    }
+
+    fn anchors(&self) -> Anchors {
+        Anchors::new()
     }
 }
 
@@ -300,7 +305,7 @@ impl Net {
                     }
                 }
                 Action::CallRoll(_) => node.roll_calls += 1,
-                Action::InvalidateIfMissed(..) | Action::Flush(_) | Action::Evicted(_) => {}
+                Action::InvalidateIfMissed(..) | Action::RequireAnchor(..) | Action::Flush(_) | Action::Evicted(_) => {}
                 Action::Respond { request_id, response } => {
                     // The request ID has the number of the requester and the exchange.
                     let to = (request_id >> 48) as u8;

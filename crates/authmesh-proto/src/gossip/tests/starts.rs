@@ -63,3 +63,16 @@ fn a_load_that_hangs_delays_a_confirmation_by_five_seconds_at_most() {
     net.redis(&[1, 2], 5);
     assert!(net.node(1).everywhere.contains(&id));
 }
+
+#[test]
+fn a_new_node_confirms_at_once_if_the_members_have_lost_redis() {
+    let mut net = Net::after_redis(2, 10);
+    net.secs(4);
+    net.start(3, with_log());
+    net.node_mut(3).gossip.await_load();
+    net.run(5 * STEP);
+
+    let id = net.invalidate_entry(1, 0);
+    net.run(Duration::from_millis(5));
+    assert!(net.node(1).everywhere.contains(&id));
+}

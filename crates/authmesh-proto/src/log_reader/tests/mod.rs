@@ -10,6 +10,7 @@ use crate::ident::ScopeId;
 use crate::ident::{Digest, EntryName, Nonce, Origin, StatementId, StreamId};
 use crate::statement::{Note, Revocation, RevocationKey, StatementBody};
 
+mod anchors;
 mod epochs;
 
 const C: ChannelId = match ChannelId::new(0) {
