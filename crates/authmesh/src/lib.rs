@@ -52,7 +52,7 @@
 //!         .layer(mesh.layer())
 //!         .with_state(mesh.clone());
 //!     axum::serve(tokio::net::TcpListener::bind("127.0.0.1:8080").await?, app).await?;
-//!     mesh.shutdown().await;
+//!     mesh.leave().await;
 //!     Ok(())
 //! }
 //! ```
@@ -75,7 +75,7 @@
 //! | [`AuthMesh::verifier`] | verify a token yourself, and get a [`Verdict`] (the cached result, with the claims) |
 //! | [`AuthMesh::cache`], [`Cache`] | cache your own data in L1 and L2, with cluster-wide invalidation |
 //! | [`AuthMesh::is_ready`] | implement a readiness probe |
-//! | [`AuthMesh::shutdown`] | leave the cluster |
+//! | [`AuthMesh::leave`] | leave the cluster after the last request |
 //!
 //! # Features
 //!
