@@ -113,7 +113,7 @@ fn a_poll_carries_an_invalidation_whose_push_was_lost() {
     net.cut.insert((1, 2));
     net.run(200 * MS);
     net.cut.clear();
-    net.redis(&[1, 2], 2);
+    net.run_with_redis(&[1, 2], 2 * SECOND);
     assert!(has_arrived(&net, id));
 }
 
@@ -126,7 +126,7 @@ fn after_push(is_in_log: bool) -> Net {
         let statement = Statement::decode(net.node(2).gossip.recent.statement(&id).unwrap()).unwrap();
         net.input(2, Input::Logged(statement));
     }
-    net.redis(&[1, 2], 3);
+    net.run_with_redis(&[1, 2], 3 * SECOND);
     net
 }
 

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::vec::Vec;
 
 use super::net::{Net, member_info, other_run};
-use super::with_log;
+use super::{SECOND, with_log};
 use crate::gossip::gone::MAX_GONE;
 use crate::gossip::{Event, Input, MemberInfo, Registered};
 use crate::ident::Origin;
@@ -31,18 +31,18 @@ fn new_nodes_replace_a_cluster_that_has_crashed() {
         find_crashed(&mut net, 1, member_info(crashed));
     }
 
-    net.redis(&[1, 2], 3);
+    net.run_with_redis(&[1, 2], 3 * SECOND);
     assert!(!net.coherent(1));
     assert!(delays_readiness(&net, 1), "the members may still respond");
 
-    net.redis(&[1, 2], 2);
+    net.run_with_redis(&[1, 2], 2 * SECOND);
     assert!(net.coherent(1));
     assert!(net.coherent(2));
     let skipped = Event::Skipped((7..=9).map(member_info).collect());
     assert!(net.node(1).events.contains(&skipped));
     assert_eq!(net.node(1).gossip.waits_for().count(), 0);
 
-    net.redis(&[1, 2], 37);
+    net.run_with_redis(&[1, 2], 37 * SECOND);
     assert_eq!(
         net.node(1).gossip.dropped_unconfirmed(&member_info(7).origin),
         Some("7")
@@ -53,14 +53,14 @@ fn new_nodes_replace_a_cluster_that_has_crashed() {
 fn calling_roll() -> Net {
     let mut net = Net::connected(1, &with_log());
     find_crashed(&mut net, 1, member_info(9));
-    net.redis(&[1], 2);
+    net.run_with_redis(&[1], 2 * SECOND);
     net
 }
 
 /// For how many seconds node 1 needs Redis until it is coherent.
 fn secs_until_coherent(net: &mut Net) -> Option<u64> {
     (0..30).find(|_| {
-        net.redis(&[1], 1);
+        net.run_with_redis(&[1], SECOND);
         net.coherent(1)
     })
 }
@@ -131,7 +131,7 @@ fn a_member_that_starts_during_the_roll_call_does_not_prolong_it() {
 #[test]
 fn the_roll_call_ends_with_the_join() {
     let mut net = calling_roll();
-    net.redis(&[1], 20);
+    net.run_with_redis(&[1], 20 * SECOND);
     assert_eq!(net.node(1).roll_calls, 3);
 }
 
@@ -142,7 +142,7 @@ fn removed_for(secs: u64) -> Net {
     net.node_mut(1).roll_calls = 0;
     for _ in 0..secs {
         net.input(1, Input::Unregistered);
-        net.redis(&[1, 2], 1);
+        net.run_with_redis(&[1, 2], SECOND);
     }
     net
 }
@@ -165,13 +165,13 @@ fn a_pause_of_the_roll_call_is_no_silence() {
 fn a_node_drops_a_skipped_member_as_soon_as_a_coherent_member_has() {
     let mut net = Net::after_redis(1, 3);
     find_crashed(&mut net, 1, member_info(9));
-    net.redis(&[1], 25);
+    net.run_with_redis(&[1], 25 * SECOND);
     net.start(2, with_log());
-    net.redis(&[1, 2], 6);
+    net.run_with_redis(&[1, 2], 6 * SECOND);
     assert!(net.coherent(2));
     assert_eq!(net.node(2).gossip.members().count(), 2);
 
-    net.redis(&[1, 2], 12);
+    net.run_with_redis(&[1, 2], 12 * SECOND);
     assert_eq!(net.node(2).gossip.members().count(), 1);
 }
 
@@ -179,10 +179,10 @@ fn a_node_drops_a_skipped_member_as_soon_as_a_coherent_member_has() {
 fn a_joined_node_drops_a_member_that_crashed_while_it_started() {
     let mut net = Net::after_redis(2, 3);
     find_crashed(&mut net, 1, member_info(9));
-    net.redis(&[1, 2], 42);
+    net.run_with_redis(&[1, 2], 42 * SECOND);
 
     let revocation = net.revoke(1, "alice");
-    net.redis(&[1, 2], 4);
+    net.run_with_redis(&[1, 2], 4 * SECOND);
     assert!(net.node(1).everywhere.contains(&revocation));
 }
 
@@ -194,12 +194,12 @@ fn a_node_joins_while_a_crash_loop_goes_on() {
 
     for run in 10..16 {
         find_crashed(&mut net, 1, other_run(9, run));
-        net.redis(&[1, 2], 1);
+        net.run_with_redis(&[1, 2], SECOND);
     }
     assert!(net.node(2).gossip.vouched(net.now.boot));
 
     let revocation = net.revoke(2, "alice");
-    net.redis(&[1, 2], 1);
+    net.run_with_redis(&[1, 2], SECOND);
     let missing = net.node(2).gossip.confirmations(&revocation).unwrap().missing;
     assert!(
         missing.contains(&other_run(9, 15)),
@@ -215,7 +215,7 @@ fn a_node_that_cannot_join_leaves_the_traffic_to_others_for_a_minute() {
 
     for _ in 0..60 {
         assert!(delays_readiness(&net, 3));
-        net.redis(&[1, 2, 3], 1);
+        net.run_with_redis(&[1, 2, 3], SECOND);
     }
     assert!(!net.coherent(3));
     assert!(!delays_readiness(&net, 3));

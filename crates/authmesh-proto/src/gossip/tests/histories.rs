@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::net::{Net, expecting, member_info, other_run};
-use super::{GossipConfig, Input, MemberInfo, Moment, with_log};
+use super::{GossipConfig, Input, MemberInfo, Moment, SECOND, with_log};
 use crate::gossip::message::Request;
 use crate::gossip::{Event, Registered};
 use crate::ident::Origin;
@@ -30,7 +30,7 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
     for number in [1, 2] {
         net.start(number, config.clone());
     }
-    net.redis(&[1, 2], 2);
+    net.run_with_redis(&[1, 2], 2 * SECOND);
     assert!(net.coherent(1));
     assert!(net.coherent(2));
     // A member that died has left their views, but its registration still exists.
@@ -38,7 +38,7 @@ fn an_unchanged_record_does_not_restore_a_dropped_member() {
     net.prove(3, net.now.boot);
     let dead = registered(member_info(9), Duration::from_millis(100), false);
     announce_and_list(&mut net, 3, std::vec![dead.clone()]);
-    net.redis(&[1, 2], 2);
+    net.run_with_redis(&[1, 2], 2 * SECOND);
     let origins = |net: &Net| -> std::vec::Vec<Origin> {
         let members = net.node(3).gossip.members();
         members.map(|(member_info, ..)| member_info.origin).collect()
@@ -82,14 +82,14 @@ fn a_new_node_joins_only_with_all_confirmed_statements() {
     // So many statements do not fit the small responses, so they must all come by stream.
     net.start(3, with_log());
     net.streams = false;
-    net.redis(&[1, 2, 3], 5);
+    net.run_with_redis(&[1, 2, 3], 5 * SECOND);
     assert!(!net.node(3).applied.contains(&id));
     assert!(
         !net.coherent(3),
         "Redis alone would admit it without what the others have confirmed"
     );
     net.streams = true;
-    net.redis(&[1, 2, 3], 5);
+    net.run_with_redis(&[1, 2, 3], 5 * SECOND);
     assert!(net.coherent(3));
     assert!(net.node(3).applied.contains(&id));
 }
@@ -130,7 +130,7 @@ fn an_old_redis_proof_ends_confirmations() {
         ..with_log()
     };
     let mut net = Net::connected(2, &config);
-    net.redis(&[1, 2], 3);
+    net.run_with_redis(&[1, 2], 3 * SECOND);
     let id = net.revoke(1, "alice");
     net.secs(1);
     assert!(net.node(1).everywhere.contains(&id));

@@ -4,6 +4,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
+use super::SECOND;
 use super::net::{Net, member_info};
 use crate::gossip::message::{PollResponse, Response, State};
 use crate::gossip::{Action, Input, Registered, Speaks};
@@ -161,9 +162,9 @@ fn after_outage(nodes: u8, crash: u8) -> (Net, Vec<u8>) {
 #[test]
 fn members_that_crash_in_an_outage_blind_no_one_after_it() {
     let (mut net, left) = after_outage(4, 2);
-    net.redis(&left, 1);
+    net.run_with_redis(&left, SECOND);
     assert!(left.iter().all(|number| net.coherent(*number)));
-    net.redis(&left, 10);
+    net.run_with_redis(&left, 10 * SECOND);
     assert_eq!(
         net.node(1).gossip.members().count(),
         1,
@@ -179,9 +180,9 @@ fn after_a_loss_the_survivors_wait_for_one_lease() {
         for number in &left {
             net.input(*number, Input::Unregistered);
         }
-        net.redis(&left, 3);
+        net.run_with_redis(&left, 3 * SECOND);
         assert!(left.iter().all(|number| !net.coherent(*number)), "{crash} of {nodes}");
-        net.redis(&left, 1);
+        net.run_with_redis(&left, SECOND);
         assert!(left.iter().all(|number| net.coherent(*number)), "{crash} of {nodes}");
     }
 }
@@ -189,7 +190,7 @@ fn after_a_loss_the_survivors_wait_for_one_lease() {
 #[test]
 fn nodes_that_have_dropped_most_members_survive_a_redis_outage() {
     let (mut net, left) = after_outage(5, 3);
-    net.redis(&left, 10);
+    net.run_with_redis(&left, 10 * SECOND);
     net.secs(60);
     assert!(left.iter().all(|number| net.coherent(*number)));
 }

@@ -19,6 +19,8 @@ mod pace;
 mod removed;
 mod starts;
 
+const SECOND: Duration = Duration::from_secs(1);
+
 fn with_log() -> GossipConfig {
     GossipConfig {
         has_log: true,
@@ -323,11 +325,11 @@ fn a_new_node_is_coherent_only_once_all_members_know_it() {
     let mut net = Net::after_redis(2, 5);
     net.start(3, with_log());
     net.partition(&[3], &[2]);
-    net.redis(&[1, 2, 3], 10);
+    net.run_with_redis(&[1, 2, 3], 10 * SECOND);
     assert!(!net.coherent(3), "node 2 may renew its lease without it");
     assert!(net.node(3).gossip.waits_for().any(|waited| waited == member_info(2)));
     net.heal();
-    net.redis(&[1, 2, 3], 2);
+    net.run_with_redis(&[1, 2, 3], 2 * SECOND);
     assert!(net.coherent(3));
 }
 
@@ -340,7 +342,7 @@ fn a_majority_gives_a_lease_only_with_a_redis_proof() {
         (1..=5).all(|number| !net.coherent(number)),
         "neither side hears the other, and Redis is unavailable"
     );
-    net.redis(&[1, 4, 5], 5);
+    net.run_with_redis(&[1, 4, 5], 5 * SECOND);
     assert!(net.coherent(1), "by Redis");
     assert!(net.coherent(4), "by Redis");
     assert!(net.coherent(2), "by a majority in which node 1 has Redis");
@@ -530,7 +532,7 @@ fn a_new_node_drops_members_that_others_have_dropped() {
         net.input(3, Input::RegistrationWritten(asked));
         net.input(3, Input::Registered(net.now.boot, list.to_vec()));
         net.input(3, Input::Proven(net.now.boot));
-        net.redis(&[1, 2], 1);
+        net.run_with_redis(&[1, 2], SECOND);
     }
     assert!(net.node(3).gossip.joined());
     assert!(
@@ -583,7 +585,7 @@ fn confirmations_count_once_redis_is_back() {
         !net.node(1).everywhere.contains(&id),
         "others may have dropped this view"
     );
-    net.redis(&[1, 2, 3], 3);
+    net.run_with_redis(&[1, 2, 3], 3 * SECOND);
     assert!(net.node(1).everywhere.contains(&id));
 }
 

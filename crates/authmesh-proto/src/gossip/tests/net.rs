@@ -197,7 +197,7 @@ impl Net {
     /// Connected nodes that have all had Redis for this many seconds.
     pub(super) fn after_redis(nodes: u8, secs: u64) -> Self {
         let mut net = Self::connected(nodes, &super::with_log());
-        net.redis(&Vec::from_iter(1..=nodes), secs);
+        net.run_with_redis(&Vec::from_iter(1..=nodes), Duration::from_secs(secs));
         net
     }
 
@@ -575,9 +575,9 @@ impl Net {
         }
     }
 
-    /// Redis is available to the nodes `with`: proofs and registrations every second, for this many seconds.
-    pub(super) fn redis(&mut self, with: &[u8], secs: u64) {
-        for _ in 0..secs {
+    /// Redis is available to the nodes `with`: proofs and registrations every second.
+    pub(super) fn run_with_redis(&mut self, with: &[u8], duration: Duration) {
+        for _ in 0..duration.as_secs() {
             self.read_redis(with);
             self.secs(1);
         }

@@ -8,7 +8,7 @@ const STEP: Duration = Duration::from_millis(50);
 fn slowly_polling_cluster(count: u8) -> (Net, Vec<u8>) {
     let mut net = Net::connected(count, &with_log());
     let all = Vec::from_iter(1..=count);
-    net.redis(&all, 10);
+    net.run_with_redis(&all, 10 * SECOND);
     assert!(all.iter().all(|number| net.node(*number).gossip.is_polling_slowly()));
     (net.polls, net.items, net.pulls) = (0, 0, 0);
     (net, all)
@@ -35,7 +35,7 @@ fn log(net: &mut Net, number: u8, id: &StatementId) {
 #[test]
 fn an_idle_node_polls_one_member_with_each_redis_proof() {
     let (mut net, all) = slowly_polling_cluster(40);
-    net.redis(&all, 10);
+    net.run_with_redis(&all, 10 * SECOND);
     assert_eq!((net.polls, net.items, net.pulls), (40 * 10, 0, 0));
 }
 
@@ -43,7 +43,7 @@ fn an_idle_node_polls_one_member_with_each_redis_proof() {
 fn five_slowly_polling_nodes_also_hold_a_gossip_lease() {
     let (mut net, all) = slowly_polling_cluster(5);
     for _ in 0..10 {
-        net.redis(&all, 1);
+        net.run_with_redis(&all, SECOND);
         let now = net.now.boot;
         assert!(
             net.nodes
@@ -60,9 +60,9 @@ fn no_slowly_polling_node_becomes_blind_when_redis_fails() {
         net.loss = loss;
         assert_never_blind(&mut net, &[], &all, 5);
         net.loss = 0;
-        net.redis(&all, 5);
+        net.run_with_redis(&all, 5 * SECOND);
         net.polls = 0;
-        net.redis(&all, 2);
+        net.run_with_redis(&all, 2 * SECOND);
         assert_eq!(net.polls, 2 * all.len(), "they are calm again");
     }
 }
@@ -91,11 +91,11 @@ fn an_older_member_keeps_all_nodes_at_full_speed() {
     net.starts_old = true;
     net.start(9, with_log());
     all.push(9);
-    net.redis(&all, 10);
+    net.run_with_redis(&all, 10 * SECOND);
     assert!((1..=8).all(|number| !net.node(number).gossip.is_polling_slowly()));
     net.nodes.remove(&9);
     net.input(1, Input::Gone(member_info(9).origin));
-    net.redis(&all[..8], 12);
+    net.run_with_redis(&all[..8], 12 * SECOND);
     assert!((1..=8).all(|number| net.node(number).gossip.is_polling_slowly()));
 }
 
@@ -212,7 +212,7 @@ fn members_that_swim_has_not_found_get_pushes_and_are_polled_in_turn() {
     let (mut net, all) = slowly_polling_cluster(12);
     (2..=12).for_each(|number| net.input(1, Input::Down(member_info(number).origin)));
     let since = net.now.boot;
-    net.redis(&all, 12);
+    net.run_with_redis(&all, 12 * SECOND);
     assert!(net.node(1).gossip.has_evidence_of_all(since, None));
     let id = net.revoke(1, "alice");
     net.run(Duration::from_millis(2));
@@ -227,6 +227,6 @@ fn a_node_that_speeds_up_hears_from_all_members_at_once() {
     net.run(STEP);
     let now = net.now.boot;
     net.node_mut(1).gossip.speed_up(now);
-    net.redis(&[1], 1);
+    net.run_with_redis(&[1], SECOND);
     assert!(net.node(1).gossip.has_evidence_of_all(since, None));
 }

@@ -60,7 +60,7 @@ fn the_load_or_its_failure_starts_the_full_syncs_at_once() {
 #[test]
 fn a_load_that_hangs_delays_a_confirmation_by_five_seconds_at_most() {
     let (mut net, id) = with_ignored_invalidation();
-    net.redis(&[1, 2], 5);
+    net.run_with_redis(&[1, 2], 5 * SECOND);
     assert!(net.node(1).everywhere.contains(&id));
 }
 
