@@ -41,7 +41,7 @@ pub(super) struct StoredInvalidation {
 }
 
 /// What a named head covers, by the times at which the responder has read the entries.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChannelCoverage {
     /// When the responder applied the entry after the head. [`Moment::NEVER`] if the head is its watermark.
     pub(crate) passed_at: Moment,
@@ -63,7 +63,7 @@ impl ChannelCoverage {
 }
 
 /// What a requester's heads cover. A head that the responder does not know covers nothing.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Coverage {
     channels: BTreeMap<ChannelId, ChannelCoverage>,
     is_behind: bool,

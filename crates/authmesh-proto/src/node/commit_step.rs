@@ -155,7 +155,8 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.searches
                         .queue(channel, &self.log_reader, &self.commits, &mut self.outbox);
                 }
-                commit::Action::Positioned(target) => self.l2.on_positioned(&target),
+                // A dropped statement never gets a position, but ends its wait too.
+                commit::Action::Positioned(target) => self.l2.end_position_wait(&target),
                 commit::Action::Unpositioned(target) => self.l2.on_repeat(now, target),
                 commit::Action::InvalidateChannel(channel) => self.invalidate_channel(channel, shared),
                 commit::Action::Forgotten(_) if !self.rules.on(SafetyRule::FlushForgotten) => {}
@@ -230,7 +231,7 @@ impl<S: SafetyRules> NodeMachine<S> {
 
         for id in self.commits.parked(failed.channel).chain([failed]) {
             let target = self.commits.target_of(&id);
-            if target.is_some_and(|target| self.flushes.replace(target)) {
+            if target.is_some_and(|target| self.flushes.cover(target)) {
                 self.outbox.tell_commits(commit::Input::Abandoned(id));
             }
         }

@@ -80,7 +80,7 @@ impl Flushes {
     }
 
     /// Whether the pending flushes replace an invalidation.
-    pub(super) fn replace(&self, target: InvalidationTarget) -> bool {
+    pub(super) fn cover(&self, target: InvalidationTarget) -> bool {
         target.l2_channels().all(|channel| self.is_flagged(channel))
     }
 

@@ -116,8 +116,7 @@ impl<S: SafetyRules> Logs for FollowedLogs<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    const CHANNEL: ChannelId = ChannelId::FIRST;
+    use crate::node::tests::fixtures::{self, CHANNEL, NOON, Rules, head, loaded_logs};
 
     const fn at(secs: u64) -> Moment {
         Moment::ORIGIN.plus(Duration::from_secs(secs))
@@ -136,6 +135,45 @@ mod tests {
             reads: at(from)..=at(to),
             repeated_by: at(to + 60),
         }
+    }
+
+    /// What a head of this time covers, at a node whose logs end at noon.
+    fn coverage_of(written_at: u64) -> Coverage {
+        let position = head(written_at).position;
+        let heads = ChannelHeads {
+            loaded: position,
+            watermark: position,
+        };
+        let logs = FollowedLogs {
+            reader: &loaded_logs(head(NOON), fixtures::at(0)),
+            history: &with_losses(&[100]),
+            rules: &Rules,
+        };
+        logs.coverage(&NamedHeads([(CHANNEL, heads)].into()))
+    }
+
+    #[test]
+    fn the_watermark_covers_everything_but_the_doubts() {
+        let mut expected = Coverage::default();
+        let channel_coverage = ChannelCoverage {
+            passed_at: Moment::NEVER,
+            doubts: Vec::from([doubt(40, 100)]),
+            flushed_at: None,
+        };
+        expected.add(CHANNEL, channel_coverage);
+        assert_eq!(coverage_of(NOON), expected);
+    }
+
+    #[test]
+    fn an_earlier_unknown_head_covers_nothing() {
+        assert_eq!(coverage_of(NOON - 1), Coverage::default());
+    }
+
+    #[test]
+    fn a_later_head_shows_that_this_node_is_behind() {
+        let mut expected = Coverage::default();
+        expected.set_behind();
+        assert_eq!(coverage_of(NOON + 1), expected);
     }
 
     #[test]

@@ -97,7 +97,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             .has_incomplete_cluster(&self.log_reader, self.gossip_load())
     }
 
-    /// The writers whose flags keep this node from starting.
+    /// The writers whose markers keep this node from starting.
     pub fn awaited_writers(&self) -> impl Iterator<Item = &Writer> {
         self.startup.awaited_writers()
     }

@@ -76,7 +76,7 @@ impl L2Guard {
         self.unpositioned.add(target);
     }
 
-    pub(super) fn on_positioned(&mut self, target: &InvalidationTarget) {
+    pub(super) fn end_position_wait(&mut self, target: &InvalidationTarget) {
         self.unpositioned.remove(target);
     }
 
@@ -298,7 +298,7 @@ mod tests {
             Err(L2Validity::Behind(CHANNEL))
         );
 
-        guard.on_positioned(&KEY);
+        guard.end_position_wait(&KEY);
         assert_eq!(guard.begin_read(at(1), ENTRY, &Rules), Some(READ));
         assert_eq!(check_head(&guard, WATERMARK, FlushState::None), Ok(()));
     }
@@ -349,7 +349,7 @@ mod tests {
         );
 
         guard.on_repeat(at(2), KEY);
-        guard.on_positioned(&KEY);
+        guard.end_position_wait(&KEY);
         assert_eq!(
             guard.check_head(&READ, &WATERMARK, FlushState::None, &logs, &Rules),
             Err(L2Validity::Miss)

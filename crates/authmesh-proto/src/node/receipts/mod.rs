@@ -501,6 +501,7 @@ impl Receipts {
 
 // The overdue members.
 impl Receipts {
+    /// Call this when a caller gives up on a committed revocation. No timer makes a member overdue.
     pub(super) fn mark_missing_as_overdue(&mut self, id: &StatementId, cluster: &impl Cluster, outbox: &mut Outbox) {
         if !self.tracked.get(id).is_some_and(|own| own.progress.committed) {
             return;

@@ -119,9 +119,9 @@ pub(super) struct Startup {
     /// No load ends the wait, because the snapshot is [`SnapshotState::Foreign`].
     is_permanent: bool,
     /// The node has applied revocations from its snapshot.
-    has_snapshot: bool,
+    has_applied_snapshot: bool,
     /// The node has read a whole snapshot with revocations, so it may serve while Redis is being refilled.
-    has_whole_snapshot: bool,
+    has_read_whole_snapshot: bool,
     has_redis_replied: bool,
     /// The channels whose whole tables the node has read from a server that rejects writes.
     unproven_tables: BTreeSet<ChannelId>,
@@ -144,8 +144,8 @@ impl Startup {
             oldest_received: None,
             is_satisfied: false,
             is_permanent: false,
-            has_snapshot: false,
-            has_whole_snapshot: false,
+            has_applied_snapshot: false,
+            has_read_whole_snapshot: false,
             has_redis_replied: false,
             unproven_tables: BTreeSet::new(),
             outage: Outage::new(now),
@@ -163,7 +163,7 @@ impl Startup {
         is_alone: bool,
     ) -> Option<String> {
         self.is_permanent = matches!(snapshot, SnapshotState::Foreign(_));
-        self.has_whole_snapshot = matches!(snapshot, SnapshotState::Complete { is_empty: false });
+        self.has_read_whole_snapshot = matches!(snapshot, SnapshotState::Complete { is_empty: false });
         let cause = match snapshot {
             SnapshotState::Unreadable(cause) | SnapshotState::Foreign(cause) => cause,
             // No other node can have revoked anything.
@@ -174,7 +174,7 @@ impl Startup {
         // The node may bootstrap an empty Redis with the revocations of its snapshot. It waits for an unreachable
         // Redis, which may have newer revocations.
         self.expect_revocations();
-        self.await_cluster(!self.has_whole_snapshot);
+        self.await_cluster(!self.has_read_whole_snapshot);
         Some(cause)
     }
 
@@ -191,11 +191,11 @@ impl Startup {
     }
 
     pub(super) const fn note_snapshot(&mut self) {
-        self.has_snapshot = true;
+        self.has_applied_snapshot = true;
     }
 
-    pub(super) const fn has_snapshot(&self) -> bool {
-        self.has_snapshot
+    pub(super) const fn has_applied_snapshot(&self) -> bool {
+        self.has_applied_snapshot
     }
 
     pub(super) const fn started(&self) -> Moment {
@@ -302,7 +302,7 @@ impl Startup {
         let have_earlier_tokens_expired = uptime > Duration::from_secs(lifetimes::expires(0, self.max_token_hours));
 
         // What is left of a damaged snapshot may be all that the cluster has, and then nothing old is received.
-        self.has_snapshot
+        self.has_applied_snapshot
             || have_earlier_tokens_expired
             || log_times.chain(self.oldest_received).any(|at| at <= started_at)
     }
@@ -375,7 +375,7 @@ impl Startup {
 impl Startup {
     /// Returns whether the node has, or has ever had, the revocations of its cluster.
     pub(super) fn update_loaded(&mut self, log_reader: &LogReader, gossip: GossipLoad) -> bool {
-        let is_complete = self.writer_check.has_passed() || self.has_whole_snapshot;
+        let is_complete = self.writer_check.has_passed() || self.has_read_whole_snapshot;
         self.is_loaded =
             self.is_loaded || (is_complete && !self.lacks_revocations() && self.has_read_cluster(log_reader, gossip));
         self.is_loaded
@@ -398,7 +398,7 @@ impl Startup {
     fn has_read_cluster(&self, log_reader: &LogReader, gossip: GossipLoad) -> bool {
         let is_log_authoritative = self.shares_log || (gossip == GossipLoad::Off && !self.must_join());
         // `loaded` needs a log in every channel. With a snapshot, it is enough to have tried each (`has_read_all`).
-        let has_read_log = log_reader.loaded() || (self.has_snapshot && log_reader.has_read_all());
+        let has_read_log = log_reader.loaded() || (self.has_applied_snapshot && log_reader.has_read_all());
         (is_log_authoritative && has_read_log) || gossip == GossipLoad::Done
     }
 
