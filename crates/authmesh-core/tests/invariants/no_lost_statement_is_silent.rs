@@ -11,8 +11,9 @@ use authmesh_testkit::{Faults, Op, fast_log_reader};
 use serde_json::json;
 
 use crate::support::{
-    SPACE, TestIssuer, accepted, accepted_token, cache, entry, eventually, faulty_wire, is_revoked, load, node,
-    node_through, one_node, paused_cluster, subject, two_nodes, until, until_cached, until_invalidated, with_deadline,
+    SPACE, TestIssuer, Testbed, accepted, accepted_token, cache, entry, eventually, faulty_wire, is_revoked, load,
+    node, node_through, one_node, pass, paused_cluster, subject, two_nodes, until, until_cached, until_invalidated,
+    with_deadline,
 };
 
 fn user(n: usize) -> String {
@@ -78,12 +79,12 @@ async fn repaired(notifications: Notifications) {
     for mesh in [&a, &b] {
         assert_eq!(mesh.stats().counts.lost_writes, 0, "{notifications:?}");
     }
-    // The other cases may also make a channel suspect: a node may read a head before its notification arrives.
     if matches!(
         notifications,
         Notifications::None | Notifications::Half | Notifications::Swapped
     ) {
-        assert!(b.stats().counts.suspects > 0, "{notifications:?} went unnoticed");
+        let what = format!("{notifications:?} is counted");
+        eventually(&what, || async { b.stats().counts.suspects > 0 }).await;
     }
 }
 
@@ -100,6 +101,38 @@ async fn doubled_and_swapped_notifications_raise_no_alarm() {
     for notifications in [Notifications::All, Notifications::Twice, Notifications::Swapped] {
         repaired(notifications).await;
     }
+}
+
+/// Two nodes take turns at invalidating one key. Returns how many repairs the one with the fault counts.
+async fn counted_repairs(inject: impl FnOnce(&Faults)) -> u64 {
+    let testbed = Testbed::new();
+    let wire = faulty_wire(&testbed.cluster);
+    let a = node("a", &testbed.cluster, &testbed.issuer).await;
+    let b = node_through("b", &wire, &testbed.issuer).await;
+    pass(Duration::from_secs(2)).await;
+    let before = b.stats().counts.suspects;
+
+    inject(wire.faults());
+    for _ in 0..10 {
+        for mesh in [&a, &b] {
+            assert!(cache(mesh).remove("key").await.unwrap());
+        }
+        pass(Duration::from_secs(2)).await;
+    }
+    b.stats().counts.suspects - before
+}
+
+/// The responses to commits and to reads of the heads overtake these notifications.
+#[tokio::test(start_paused = true)]
+async fn late_notifications_count_as_no_repair() {
+    let repairs = counted_repairs(|faults| drop(faults.on(Op::Bell).delay(Duration::from_millis(100))));
+    assert_eq!(repairs.await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_lost_notification_counts_as_one_repair() {
+    let repairs = counted_repairs(|faults| drop(faults.on(Op::Bell).lose()));
+    assert_eq!(repairs.await, 10);
 }
 
 /// `a` loads a value and drops it. `b` sees both.

@@ -426,7 +426,7 @@ const METRICS: &[Metric] = &[
     metric(Gauge, "authmesh.clock.offset", "s")
         .meaning("Offset of the node's clock from the Redis clock. Positive if the node's clock is ahead")
         .alarm("5 or more in either direction: synchronize the clocks with NTP"),
-    // `suspect`: the node may have missed a log entry. `adopted`: it has switched to a new epoch of a log.
+    // `suspect`: a pub/sub message was lost or very late. `adopted`: it has switched to a new epoch of a log.
     metric(Counter, "authmesh.channel.events", "{event}")
         .attributes(&[enumerated("event", &["suspect", "adopted", "lost_writes", "soiled"])])
         .meaning("Repairs after lost pub/sub messages or lost writes. `soiled`: too many invalidations were queued, so a \

@@ -271,7 +271,7 @@ counters! {
     /// Hidden, but stable.
     #[doc(hidden)]
     malformed_bells: "authmesh.bells.malformed";
-    /// Times that a channel became suspect because a log entry may have been missed.
+    /// Times that the node read a channel's log because a pub/sub message was lost, or was over a second late.
     ///
     /// Hidden, but stable.
     #[doc(hidden)]
@@ -370,7 +370,7 @@ impl Counts {
         self.malformed_bells
     }
 
-    /// Times that a channel became suspect because a log entry may have been missed.
+    /// Times that the node read a channel's log because a pub/sub message was lost, or was over a second late.
     #[must_use]
     #[doc(alias = "suspects")]
     pub const fn suspected_log_gaps(&self) -> u64 {

@@ -4,6 +4,7 @@
 //! decrypted on the way back. The machine's reports become log lines and counters.
 
 mod calls;
+mod pubsub_gaps;
 mod reports;
 mod tables;
 
@@ -61,6 +62,7 @@ pub(crate) struct Driver {
     rejection_logger: RejectionLogger,
     /// Channels whose lost writes were already reported. While Redis accepts no commits, they are detected repeatedly.
     channels_with_lost_writes: BTreeSet<ChannelId>,
+    pubsub_gaps: pubsub_gaps::PubsubGaps,
 }
 
 impl Driver {
@@ -75,6 +77,7 @@ impl Driver {
             last_request_id: 0,
             rejection_logger: RejectionLogger::default(),
             channels_with_lost_writes: BTreeSet::new(),
+            pubsub_gaps: pubsub_gaps::PubsubGaps::default(),
         }
     }
 
@@ -143,6 +146,7 @@ impl Driver {
 
     fn tick(&mut self) {
         let node = Arc::clone(&self.node);
+        node.counters.suspects.add_reported(self.pubsub_gaps.take_lost());
         // The statements whose callers have stopped waiting for them.
         let unawaited_statements = node.statements.take_unawaited();
         let mut machine = node.machine();
@@ -299,7 +303,10 @@ impl Driver {
         }
         let input = match event {
             Some(BusEvent::Bell(bytes)) => match LogEntry::decode(&bytes) {
-                Ok(entry) => Input::Notification(self.node.codec.open_entry(entry)),
+                Ok(entry) => {
+                    self.pubsub_gaps.record_message(entry.channel, &entry.head);
+                    Input::Notification(self.node.codec.open_entry(entry))
+                }
                 Err(error) => {
                     let node = &self.node;
                     let topic = Topic::Notification;

@@ -33,7 +33,7 @@ impl Driver {
         let counters = &self.node.counters;
         match event {
             log_reader::Event::Suspect(channel) => {
-                counters.suspects.add();
+                self.pubsub_gaps.record_suspicion(channel);
                 tracing::debug!(target: "authmesh::node::driver", %channel, "channel may have missed entries; reading its log");
             }
             log_reader::Event::Adopted(channel) => {
