@@ -15,6 +15,7 @@ tests:
       - {series: 'authmesh_revocations_loaded{job="orders-authmesh", node="a"}', values: '1x200'}
       - {series: 'authmesh_commit_failing_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
       - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="rechecks_failing"}', values: '0x200'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="gossip_sync_failing"}', values: '0x200'}
       - {series: 'authmesh_gossip_lease_by_redis{job="orders-authmesh", node="a"}', values: '1x200'}
       - {series: 'authmesh_gossip_lease_by_gossip{job="orders-authmesh", node="a"}', values: '1x200'}
       - {series: 'authmesh_gossip_redis_proof_age_seconds{job="orders-authmesh", node="a"}', values: '0x200'}
@@ -312,6 +313,20 @@ tests:
         exp_alerts:
           - exp_labels: {namespace: "prod", severity: "warning", kind: "rechecks_reject_all"}
           - exp_labels: {namespace: "prod", severity: "warning", kind: "a_later_kind"}
+  - name: a sidecar holds up the gossip of one node; another node has that problem for a minute, and a third has lost a member
+    interval: 15s
+    input_series:
+      - {series: 'authmesh_problems{job="orders-authmesh", node="a", kind="gossip_sync_failing"}', values: '0x4 2x20'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="b", kind="gossip_sync_failing"}', values: '0x12 1x4 0x10'}
+      - {series: 'authmesh_problems{job="orders-authmesh", node="c", kind="gossip_unreachable"}', values: '1x24'}
+    alert_rule_test:
+      - alertname: AuthmeshGossipSyncFails
+        eval_time: 3m
+        exp_alerts: []
+      - alertname: AuthmeshGossipSyncFails
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {namespace: "prod", severity: "warning", node: "a"}
   - name: trust in a JWKS ends in a few hours; another issuer has no JWKS yet
     interval: 15s
     input_series:

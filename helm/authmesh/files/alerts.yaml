@@ -85,6 +85,15 @@
     Redis has been unavailable for {{ "{{ $value | humanizeDuration }}" }}. After 1 hour, gossip alone cannot prove that a node has
     every revocation, and sensitive routes return 503.
 
+- alert: AuthmeshGossipSyncFails
+  severity: warning
+  for: 2m
+  expr: max by (node) (authmesh_problems{ {{- .selector -}} , kind="gossip_sync_failing"}) > 0
+  summary: "Gossip on {{ "{{ $labels.node }}" }} could not cover an outage of Redis"
+  description: >-
+    The node reaches a member over UDP, but cannot sync with it. A firewall or a service mesh probably blocks gossip's TCP. The node
+    becomes blind as soon as Redis is unavailable.
+
 - alert: AuthmeshJoinerWaits
   severity: warning
   for: 5m

@@ -22,6 +22,7 @@ mod coherent_by_gossip;
 mod confirmed_by_members;
 mod flaws_of_other_token_caches;
 mod follow_ups_survive_their_node;
+mod gossip_reports_its_gaps;
 mod graceful_shutdown;
 mod kept_answers_are_revalidated;
 mod key_rotation;

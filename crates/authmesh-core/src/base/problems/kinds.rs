@@ -100,6 +100,16 @@ problem_kinds! {
             nodes.",
         recovery: "this node can use Redis again",
     }
+    REDIS_SLOW {
+        name: "redis_slow",
+        severity: Warning,
+        // A node measures every 10 s, and one slow call is no problem.
+        delay_seconds: 15,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "Redis responds slowly, so sign-outs and cache writes take longer, and L2 lookups time out",
+        remedy: "Check the load and the slow log of Redis, the network to it, and whether this node is starved of CPU.",
+        recovery: "Redis no longer responds slowly",
+    }
     COMMITS_FAILING {
         name: "commits_failing",
         severity: Degraded,
@@ -174,6 +184,17 @@ problem_kinds! {
         summary: "gossip does not reach a member, so this node is blind whenever Redis is unavailable",
         remedy: "If the member is running, check its gossip settings, and allow both UDP and TCP between the nodes.",
         recovery: "gossip reaches the member again, or the member has left",
+    }
+    GOSSIP_SYNC_FAILING {
+        name: "gossip_sync_failing",
+        severity: Warning,
+        delay_seconds: 5,
+        log: (WARN, "authmesh::node::gossip::road", member),
+        summary: "gossip cannot sync with a running member, so this node is blind whenever Redis is unavailable",
+        remedy: "Allow TCP as well as UDP on the gossip port. In a service mesh, declare that port as plain TCP or \
+            exclude it, because a sidecar that detects protocols blocks gossip. If TCP works, check whether a node is \
+            overloaded.",
+        recovery: "gossip syncs with the member again, or no longer reaches it",
     }
     SNAPSHOT_FAILING {
         name: "snapshot_failing",

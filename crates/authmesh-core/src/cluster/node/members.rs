@@ -113,6 +113,11 @@ impl Node {
         self.ports.clock.update(|readings| readings.record_redis(reading));
     }
 
+    /// How long the last renewal of this node's registration took.
+    pub(crate) fn redis_round_trip(&self) -> Option<Duration> {
+        self.ports.clock.redis().map(|reading| reading.uncertainty)
+    }
+
     /// Decrypts the registrations of members, and gives their addresses to gossip. For one that cannot be decrypted,
     /// the result's `sealed` has only its last bytes.
     pub(super) fn open_members(&self, entries: &[MemberEntry]) -> Members {

@@ -114,6 +114,7 @@ pub(crate) struct Node {
     pub(crate) reports: Reports,
     /// Lock order: first the problems, then everything else.
     pub(crate) problems: Problems,
+    sync_watch: gossip::SyncWatch,
     /// The re-encryption of the revocations in Redis after the key ring has changed.
     rotation: rotation::Rotation,
     startup: startup::Startup,
@@ -231,6 +232,7 @@ impl Node {
             timings: OnceLock::new(),
             reports: Reports::default(),
             problems: Problems::default(),
+            sync_watch: gossip::SyncWatch::default(),
             rotation: rotation::Rotation::default(),
             startup: startup::Startup::default(),
             write_queue: write_queue::WriteQueue::default(),

@@ -6,7 +6,7 @@ use authmesh_proto::ident::{CHANNELS, ChannelId};
 use authmesh_proto::internal::TagLimit;
 use authmesh_proto::time::Moment;
 
-use super::{Coherence, Node};
+use super::{Coherence, L2_TIMEOUT, Node};
 use crate::base::limits::WAITING_REVOCATIONS_WARNING;
 use crate::base::problems::{Review, kinds};
 use crate::ports::PortError;
@@ -26,8 +26,14 @@ impl Node {
 
         if let Some(error) = self.redis_error(now) {
             review.raise_at_startup(kinds::REDIS_UNAVAILABLE, None, &error, is_starting);
-        } else if let Some(error) = self.ports.bus.current_error() {
-            review.raise(kinds::PUBSUB_FAILING, None, &error);
+        } else {
+            if let Some(error) = self.ports.bus.current_error() {
+                review.raise(kinds::PUBSUB_FAILING, None, &error);
+            }
+            if self.redis_round_trip().is_some_and(|time| time > L2_TIMEOUT) {
+                let cause = format!("a call to Redis takes longer than {} ms", L2_TIMEOUT.as_millis());
+                review.raise(kinds::REDIS_SLOW, None, &cause);
+            }
         }
 
         if let Some(warning) = self.ports.log.renewal_warning() {
@@ -51,6 +57,9 @@ impl Node {
         }
 
         self.find_unreachable_members(review);
+        if let Some(gossip) = self.machine().gossip() {
+            self.sync_watch.find_problems(gossip, review);
+        }
         self.find_full_table(review);
         self.find_waiting_revocations(review);
         self.find_tag_limit(review);

@@ -83,6 +83,9 @@ pub struct Stats {
     /// Seconds by which the node's wall clock is ahead of Redis's clock, or negative if it is behind. Accurate to 1 s.
     /// `None` without Redis, and until the clocks have been compared.
     pub clock_ahead_seconds: Option<i64>,
+    /// Duration of a call to Redis, in milliseconds. The node measures it every 10 s while Redis is available. `None`
+    /// without Redis, and before the first measurement.
+    pub redis_round_trip_ms: Option<u64>,
     /// Gossip statistics. `None` if the node does not use gossip.
     pub gossip: Option<GossipStats>,
 }
@@ -263,6 +266,9 @@ impl AuthMesh {
             invalidated_tags,
             outbox: uncommitted,
             clock_ahead_seconds: node.clock_ahead(),
+            redis_round_trip_ms: node
+                .redis_round_trip()
+                .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             gossip: node.gossip_stats(),
         }
     }

@@ -3,6 +3,7 @@
 
 mod rejections;
 mod report;
+mod sync_watch;
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -12,17 +13,17 @@ use std::time::Duration;
 use authmesh_proto::crypto::{Context, Kind, OpenError};
 use authmesh_proto::gossip::{self, MemberInfo};
 use tokio::sync::oneshot;
-use tracing::Instrument as _;
 
 use super::ports::split_result;
 use super::{Codec, Node};
 use crate::base::problems::kinds;
 use crate::base::random::reservoir;
-use crate::base::telemetry::{Empty, Timing, attr_value, span};
-use crate::ports::{DatagramSeal, GossipEvent, GossipNode, GossipPeer, GossipStream};
+use crate::base::telemetry::{Timing, attr_value};
+use crate::ports::{DatagramSeal, GossipEvent, GossipNode, GossipPeer, GossipStream, PortError};
 
 pub(super) use rejections::RejectionLogger;
 pub use report::{GossipHealth, GossipStats};
+pub(super) use sync_watch::SyncWatch;
 
 /// The target of log lines about gossip. Operators filter by it, so it stays although there is no module `road`.
 pub(super) const TARGET: &str = "authmesh::node::gossip::road";
@@ -137,7 +138,6 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     let to = to_gossip_peer(to)?;
     let port = node.gossip()?;
     let transport = if by_stream { "stream" } else { "datagram" };
-    let span = span!("authmesh.gossip.exchange", authmesh.transport = transport, error.type = Empty);
     let call = if by_stream {
         port.pull(&to, request)
     } else {
@@ -145,14 +145,16 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     };
 
     let timer = node.start_timer();
-    let result = tokio::time::timeout(EXCHANGE_TIMEOUT, call)
-        .instrument(span.clone())
-        .await;
-    let (response, error) = split_result(result);
-
-    if let Some(error) = error {
-        span.record("error.type", error);
+    let result = tokio::time::timeout(EXCHANGE_TIMEOUT, call).await;
+    if by_stream {
+        let error = match &result {
+            Ok(response) => response.as_ref().err().cloned(),
+            Err(_) => Some(PortError::Unknown(format!("no response within {EXCHANGE_TIMEOUT:?}"))),
+        };
+        node.sync_watch.record_tcp_result(&to.origin, error);
     }
+
+    let (response, error) = split_result(result);
     let attributes = [
         ("transport", attr_value(transport)),
         ("error.type", error.and_then(attr_value)),

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use authmesh_core::memory::{self, Hub, HubGossip};
 use authmesh_core::ports::{Gossip as _, PortError};
 use authmesh_core::proto::time::Unix;
-use authmesh_testkit::Faulty;
+use authmesh_testkit::{Faulty, Op};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use tempfile::TempDir;
@@ -24,8 +24,9 @@ pub(super) struct Environment {
     pub(super) started: (Instant, Unix),
     pub(super) redis: Arc<Cluster>,
     pub(super) l2: Arc<Faulty<Cluster>>,
+    pub(super) registrations: Arc<Faulty<Cluster>>,
     pub(super) hub: Hub,
-    pub(super) gossip: [Arc<HubGossip>; 2],
+    pub(super) gossip: [Arc<Faulty<HubGossip>>; 2],
     pub(super) folder: TempDir,
     pub(super) tls_key: KeyPair,
     pub(super) snapshot_lock: Mutex<Option<File>>,
@@ -42,8 +43,9 @@ impl Environment {
             conditions: Arc::default(),
             started,
             l2: Faulty::new(Arc::clone(&redis)),
+            registrations: Faulty::new(Arc::clone(&redis)),
             redis,
-            gossip: [(); 2].map(|()| Arc::new(hub.node())),
+            gossip: [(); 2].map(|()| Faulty::new(Arc::new(hub.node()))),
             hub,
             folder: tempfile::tempdir().unwrap(),
             snapshot_lock: Mutex::default(),
@@ -76,6 +78,20 @@ impl Environment {
         self.l2.faults().clear();
         if new.is_redis_full {
             self.l2.faults().all().fail_with(PortError::Full("OOM".into()));
+        }
+        self.registrations.faults().clear();
+        if new.is_redis_slow {
+            self.registrations
+                .faults()
+                .on(Op::Announce)
+                .delay(Duration::from_millis(300));
+        }
+        for gossip in &self.gossip {
+            gossip.faults().clear();
+            if new.is_gossip_tcp_blocked {
+                let refused = PortError::Unavailable("connection refused".into());
+                gossip.faults().on(Op::Pull).fail_with(refused);
+            }
         }
         if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
             self.hub.cut(a, b, new.is_gossip_cut);

@@ -118,7 +118,7 @@ impl Fixture {
                     Arc::new(environment.mock(redis())),
                     Arc::new(environment.mock(redis())),
                     Arc::clone(&environment.l2) as _,
-                    redis(),
+                    Arc::clone(&environment.registrations) as _,
                 )
                 .gossip(Arc::clone(&environment.gossip[index]) as _)
         };

@@ -18,8 +18,10 @@ use crate::serve::tests::*;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Conditions {
     pub(super) is_redis_down: bool,
+    pub(super) is_redis_slow: bool,
     pub(super) are_commits_refused: bool,
     pub(super) is_gossip_cut: bool,
+    pub(super) is_gossip_tcp_blocked: bool,
     pub(super) is_snapshot_folder_gone: bool,
     pub(super) is_password_file_empty: bool,
     pub(super) is_database_down: bool,
