@@ -143,7 +143,7 @@ pub(crate) async fn send(
         };
         let response = response.map_err(|error| to_failure(&error))?;
         let status = response.status();
-        Span::current().record("http.response.status_code", status.as_u16());
+        Span::current().record("http.response.status_code", i64::from(status.as_u16()));
         tracing::debug!(%endpoint, status = status.as_u16(), "the identity provider responded");
         let headers = response.headers().clone();
         let body = match status {
@@ -159,6 +159,7 @@ pub(crate) async fn send(
     if let Err(failure) = &result {
         *http.last_failure_cause.write() = failure.cause;
         span.record("error.type", failure.error.fault.code());
+        span.record("otel.status_code", "error");
         if failure.is_response_timeout {
             http.reset_connections(started).await;
         }

@@ -20,7 +20,9 @@ pub use latency::{Latency, LatencyHistogram};
 pub(crate) use namespaces::NamespaceCounters;
 pub use namespaces::NamespaceStats;
 pub use rollouts::{RolloutCounters, RolloutResult};
-pub(crate) use spans::{Empty, span};
+pub(crate) use spans::{
+    BATCH_SPAN, Empty, SPAN_TARGET, has_parent_span, is_in_batch, key_span, record_failure, span, span_at,
+};
 pub(crate) use timings::{Attribute, Timer, Timing, Timings, attr_value};
 
 #[derive(Debug, Default)]

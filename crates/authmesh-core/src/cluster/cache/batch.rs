@@ -13,6 +13,7 @@ use super::collector::Collector;
 use super::{Cache, CacheValue};
 use crate::base::error::CacheError;
 use crate::base::limits;
+use crate::base::telemetry::{BATCH_SPAN, record_failure, span};
 
 struct MissingKey<K> {
     key: K,
@@ -74,15 +75,26 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<Option<T>> {
             results.push(lookup.map_err(|_| CacheError::NoAnswer));
         }
 
+        if missing.is_empty() {
+            return results;
+        }
+
+        let span = span!(
+            BATCH_SPAN,
+            authmesh.namespace = %self.shared.namespace.name,
+            authmesh.count = i64::try_from(missing.len()).ok()
+        );
+        // The loader's logs belong to the request, even if this span is disabled.
+        let parent = span.clone().or_current();
         let load = Arc::new(load);
         let mut missing = missing.into_iter().peekable();
         while missing.peek().is_some() {
-            let collector = Collector::start(&self.shared.node, Arc::clone(&load));
+            let collector = parent.in_scope(|| Collector::start(&self.shared.node, Arc::clone(&load)));
             let mut reads = JoinSet::new();
             for MissingKey { key, name, indexes } in missing.by_ref().take(limits::MAX_KEYS_PER_LOAD) {
                 let cache = self.clone();
                 let loader = collector.loader_for(key);
-                reads.spawn(async move { (indexes, cache.load_with(name, loader).await) }.in_current_span());
+                reads.spawn(async move { (indexes, cache.load_with(name, loader).await) }.instrument(parent.clone()));
             }
             // The collector waits for more keys while this handle exists.
             drop(collector);
@@ -93,6 +105,10 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<Option<T>> {
                     results[index] = result.clone();
                 }
             }
+        }
+
+        if results.iter().any(Result::is_err) {
+            record_failure(&span, "keys_failed");
         }
         results
     }

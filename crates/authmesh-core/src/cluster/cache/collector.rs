@@ -14,6 +14,7 @@ use tracing::Instrument as _;
 
 use super::{CacheValue, Loader};
 use crate::base::error::CacheError;
+use crate::base::telemetry::span;
 use crate::cluster::node::Node;
 
 /// Keys that have waited for the same batch of another caller become ready at about the same time.
@@ -54,8 +55,9 @@ impl<K: AsRef<[u8]> + Send + 'static, T: Send + 'static, E: Clone + Send + 'stat
                 if !keys.is_empty() {
                     // In its own task, so that a panic or a hang fails no other call.
                     let load = Arc::clone(&load);
+                    let span = span!("authmesh.load", authmesh.count = i64::try_from(keys.len()).ok());
                     let call = async move { call_loader(&*load, keys).await };
-                    spawner.tasks.spawn(call.in_current_span());
+                    spawner.tasks.spawn(call.instrument(span.or_current()));
                 }
 
                 let Some(late_key) = ready_keys.recv().await else {

@@ -19,7 +19,7 @@ use tracing::Instrument as _;
 
 use super::{Cache, CacheState, Entry, Loader};
 use crate::base::error::CacheError;
-use crate::base::telemetry::span;
+use crate::base::telemetry::key_span;
 
 /// How long a load may continue after the node has begun to shut down.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -214,7 +214,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             };
             flight.finish(end);
         };
-        let span = span!("authmesh.fill", authmesh.namespace = %self.shared.namespace.name);
+        let span = key_span!("authmesh.fill", authmesh.namespace = %self.shared.namespace.name);
         // The loader's logs belong to the request, even if this span is disabled.
         self.shared.node.tasks.spawn(task.instrument(span.or_current()));
         (waiter, None)

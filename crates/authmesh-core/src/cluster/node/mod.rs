@@ -54,7 +54,9 @@ use tracing::{Instrument as _, Span};
 use crate::base::error::VerifyError;
 use crate::base::problems::Problems;
 use crate::base::reports::{CommitFailure, Reports};
-use crate::base::telemetry::{Attribute, Counters, Empty, Timer, Timing, Timings, attr_value, span};
+use crate::base::telemetry::{
+    Attribute, Counters, Timer, Timing, Timings, attr_value, has_parent_span, key_span, record_failure,
+};
 use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError, StoreRead};
 
 pub(crate) use authmesh_proto::node::{CommitProgress, SnapshotState};
@@ -422,8 +424,8 @@ impl Node {
         call: BoxFuture<'_, Result<T, PortError>>,
     ) -> Option<T> {
         // Without a shared revocation log, L2 is in this process, so the call needs no client span.
-        let span = if self.ports.has_log {
-            span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation, error.type = Empty)
+        let span = if self.ports.has_log && has_parent_span() {
+            key_span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation)
         } else {
             Span::none()
         };
@@ -519,7 +521,7 @@ impl Node {
         span: &Span,
     ) {
         if let Some(error) = error {
-            span.record("error.type", error);
+            record_failure(span, error);
         }
         if self.ports.has_log {
             let attributes = [

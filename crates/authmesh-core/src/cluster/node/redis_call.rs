@@ -5,11 +5,8 @@ use tracing::{Instrument as _, Span};
 
 use super::Node;
 use super::ports::split_result;
-use crate::base::telemetry::{Empty, Timing, span};
+use crate::base::telemetry::{Timing, has_parent_span, span};
 use crate::ports::{BoxFuture, PortError};
-
-/// The name of the call that reads the heads of the logs once a second.
-pub(super) const HEADS_CALL: &str = "heads";
 
 /// As [`try_call_redis`], for callers that do not need the error.
 pub(super) async fn call_redis<T>(
@@ -26,9 +23,8 @@ pub(super) async fn try_call_redis<T>(
     operation: &'static str,
     call: BoxFuture<'_, Result<T, PortError>>,
 ) -> Result<T, String> {
-    // Heads are read once a second, so their spans would hide all others.
-    let span = if node.ports.has_log && operation != HEADS_CALL {
-        span!("authmesh.log", otel.kind = "client", authmesh.operation = operation, error.type = Empty)
+    let span = if node.ports.has_log && has_parent_span() {
+        span!("authmesh.log", otel.kind = "client", authmesh.operation = operation)
     } else {
         Span::none()
     };

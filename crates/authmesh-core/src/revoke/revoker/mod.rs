@@ -37,7 +37,7 @@ use tracing::Instrument as _;
 use crate::base::error::{BatchError, RevokeError};
 use crate::base::limits;
 use crate::base::reports::without_tokens;
-use crate::base::telemetry::{Empty, span};
+use crate::base::telemetry::{Empty, record_failure, span};
 use crate::cluster::node::{CommitProgress, Deduplication, Node};
 use crate::ports::BoxFuture;
 use crate::verify::verifier::{Verifier, VerifierState};
@@ -289,16 +289,14 @@ impl<'a> PendingRevocation<'a> {
     }
 
     async fn execute(self) -> Result<Receipt, RevokeError> {
-        let span = span!("authmesh.revoke", authmesh.scope = Empty, authmesh.state = Empty, error.type = Empty);
+        let span = span!("authmesh.revoke", authmesh.scope = Empty, authmesh.state = Empty);
         let result = self.execute_inner().instrument(span.clone()).await;
         match &result {
             Ok(receipt) => {
                 span.record("authmesh.scope", receipt.scope);
                 span.record("authmesh.state", receipt.state.as_str());
             }
-            Err(error) => {
-                span.record("error.type", error.code());
-            }
+            Err(error) => record_failure(&span, error.code()),
         }
         result
     }
@@ -373,8 +371,12 @@ impl<'a> RevocationBatch<'a> {
     }
 
     pub(crate) async fn execute(self) -> Result<Vec<DatedReceipt>, BatchError> {
-        let span = span!("authmesh.revoke", authmesh.count = self.orders.len());
-        self.execute_inner().instrument(span).await
+        let span = span!(
+            "authmesh.revoke",
+            authmesh.count = i64::try_from(self.orders.len()).ok()
+        );
+        let result = self.execute_inner().instrument(span.clone()).await;
+        result.inspect_err(|failure| record_failure(&span, failure.error.code()))
     }
 
     async fn execute_inner(self) -> Result<Vec<DatedReceipt>, BatchError> {

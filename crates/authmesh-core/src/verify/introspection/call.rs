@@ -16,7 +16,7 @@ use super::{Upstream, UpstreamRules};
 use crate::base::error::{CacheError, VerifyError, upstream};
 use crate::base::limits;
 use crate::base::problems::kinds;
-use crate::base::telemetry::{Empty, Timing, attr_value, span};
+use crate::base::telemetry::{Empty, Timing, attr_value, record_failure, span};
 use crate::cluster::cache::{CacheValue, Loader, ValueFilter};
 use crate::cluster::node::Node;
 use crate::jose::json::parse_object;
@@ -173,7 +173,9 @@ impl Upstream {
         let sent_at = node.issuer_now(self.issuer());
         let timeout = self.rules.hard_timeout;
         let span = span!(
-            "authmesh.upstream", authmesh.issuer = self.issuer(), authmesh.result = Empty, error.type = Empty
+            "authmesh.upstream",
+            authmesh.issuer = self.issuer(),
+            authmesh.result = Empty
         );
         let timer = node.start_timer();
 
@@ -202,7 +204,7 @@ impl Upstream {
         };
         let fault = response.as_ref().err().map(|error| error.fault.code());
         span.record("authmesh.result", result);
-        fault.map(|fault| span.record("error.type", fault));
+        fault.inspect(|fault| record_failure(&span, fault));
         let issuer = Some(self.issuer().to_owned().into());
         let fault = fault.and_then(attr_value);
         let attributes = [

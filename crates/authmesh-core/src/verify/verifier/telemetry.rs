@@ -6,8 +6,8 @@ use tracing::Instrument as _;
 use tracing::level_filters::LevelFilter;
 
 use super::{TARGET, VerdictSource, Verifier};
-use crate::base::error::VerifyError;
-use crate::base::telemetry::{Empty, Timing, attr_value, span};
+use crate::base::error::{Fault, VerifyError};
+use crate::base::telemetry::{Empty, Timing, attr_value, record_failure, span};
 use crate::base::thread::{HIT_TIMING_INTERVAL, count_hit, should_time_next_hit};
 use crate::verify::verdict::{Level, Outcome, Verification};
 
@@ -68,8 +68,7 @@ impl Verifier {
             "authmesh.verify",
             authmesh.outcome = Empty,
             authmesh.level = Empty,
-            authmesh.issuer = Empty,
-            error.type = Empty
+            authmesh.issuer = Empty
         );
         let why = may_log().then(|| self.miss_reason(token));
         let node = &self.shared.node;
@@ -88,9 +87,11 @@ impl Verifier {
             span.record("authmesh.outcome", outcome);
             level.map(|level| span.record("authmesh.level", level));
             match &result {
-                Ok(verification) => span.record("authmesh.issuer", verification.verdict.issuer()),
-                Err(error) => span.record("error.type", error.code()),
-            };
+                Ok(verification) => _ = span.record("authmesh.issuer", verification.verdict.issuer()),
+                Err(error) if error.fault() == Fault::Service => record_failure(&span, error.code()),
+                // To reject a bad token is no failure of the node.
+                Err(error) => _ = span.record("error.type", error.code()),
+            }
         }
         let attributes = [("outcome", attr_value(outcome)), ("level", level.and_then(attr_value))];
         node.record_timing(Timing::Verify, timer, &attributes);

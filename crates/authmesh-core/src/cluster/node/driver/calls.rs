@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::tables::load_table;
 use crate::cluster::node::Node;
-use crate::cluster::node::redis_call::{HEADS_CALL, call_redis, try_call_redis};
+use crate::cluster::node::redis_call::{call_redis, try_call_redis};
 use crate::ports::{self, Effect, PortError};
 
 const MAX_ENTRIES_PER_READ: usize = 512;
@@ -123,7 +123,7 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
             registered: registered?,
         })
     };
-    let result = try_call_redis(node, HEADS_CALL, Box::pin(call)).await;
+    let result = try_call_redis(node, "heads", Box::pin(call)).await;
     let last_error = std::mem::replace(&mut *node.ports.log_error.lock(), result.as_ref().err().cloned());
     let heads = result.ok();
     if heads.is_some() {

@@ -389,6 +389,6 @@ fn repair_span(step: &'static str, channel: ChannelId) -> Span {
     span!(
         "authmesh.repair",
         authmesh.step = step,
-        authmesh.channel = channel.index()
+        authmesh.channel = i64::from(channel.number())
     )
 }

@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 
 use super::super::{Issuer, ParsedJwks};
 use crate::base::error::upstream;
-use crate::base::telemetry::{Empty, Timing, attr_value, span};
+use crate::base::telemetry::{Timing, attr_value, record_failure, span};
 use crate::cluster::node::Node;
 use crate::ports::{FetchedBody, KeyFetch, UpstreamError, UpstreamFault};
 
@@ -39,11 +39,11 @@ impl Issuer {
         no_cache: bool,
         use_etag: bool,
     ) -> Result<JwksResponse, UpstreamError> {
-        let span = span!("authmesh.keys.fetch", authmesh.issuer = self.label(), error.type = Empty);
+        let span = span!("authmesh.keys.fetch", authmesh.issuer = self.label());
         let timer = node.start_timer();
         let response = self.fetch(node, no_cache, use_etag).instrument(span.clone()).await;
         let fault = response.as_ref().err().map(|error| error.fault.code());
-        fault.map(|fault| span.record("error.type", fault));
+        fault.inspect(|fault| record_failure(&span, fault));
         let issuer = Some(self.label().to_owned().into());
         let attributes = [("issuer", issuer), ("error.type", fault.and_then(attr_value))];
         node.record_timing(Timing::KeyFetch, timer, &attributes);

@@ -66,7 +66,9 @@ pub(crate) fn span_layer<S>(tracer: opentelemetry_sdk::trace::SdkTracer) -> impl
 where
     S: tracing::Subscriber + for<'a> tracing_subscriber::registry::LookupSpan<'a> + Send + Sync,
 {
-    let span_filter = filter_fn(|metadata| metadata.is_span() && metadata.target() == SPAN_TARGET);
+    let span_filter = filter_fn(|metadata| {
+        metadata.is_span() && metadata.target() == SPAN_TARGET && *metadata.level() <= LevelFilter::DEBUG
+    });
     tracing_opentelemetry::layer()
         .with_tracer(tracer)
         .with_location(false)

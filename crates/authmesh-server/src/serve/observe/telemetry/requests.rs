@@ -33,12 +33,19 @@ pub(crate) fn span(method: &Method, route: &'static str, headers: &HeaderMap) ->
             http.request.method = method,
             http.route = route,
             http.response.status_code = tracing::field::Empty,
+            error.type = tracing::field::Empty,
+            otel.status_code = tracing::field::Empty,
         )
     })
 }
 
 pub(crate) fn record_status(span: &Span, status: StatusCode) {
-    span.record("http.response.status_code", status.as_u16());
+    // `tracing-opentelemetry` exports unsigned numbers as strings.
+    span.record("http.response.status_code", i64::from(status.as_u16()));
+    if status.is_server_error() {
+        span.record("error.type", status.as_str());
+        span.record("otel.status_code", "error");
+    }
 }
 
 /// Middleware that creates a span for every request. Because of that cost, only listeners with little traffic use it.

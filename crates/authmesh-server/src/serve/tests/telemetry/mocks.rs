@@ -7,7 +7,7 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::routing::post;
 use axum::{Json, Router};
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -22,11 +22,13 @@ use crate::serve::tests::{now, serve};
 pub(super) const SUBJECT: &str = "alice-of-the-secret-garden";
 pub(super) const CLIENT_SECRET: &str = "the-client-secret-of-orders";
 pub(super) const OPAQUE: &str = "opaque-token-that-must-not-be-in-a-trace";
+/// The provider responds to this token with status 500.
+pub(super) const FAILING_TOKEN: &str = "opaque-token-at-which-the-provider-fails";
 
 /// Timeout for telemetry that must arrive, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Reports every token as active, and stores the request headers.
+/// Reports every other token than [`FAILING_TOKEN`] as active, and stores the request headers.
 pub(super) struct MockIntrospection {
     pub(super) url: String,
     received: Arc<Mutex<Vec<HeaderMap>>>,
@@ -47,11 +49,18 @@ impl MockIntrospection {
     }
 }
 
-async fn introspect(State(received): State<Arc<Mutex<Vec<HeaderMap>>>>, headers: HeaderMap) -> Json<Value> {
+async fn introspect(
+    State(received): State<Arc<Mutex<Vec<HeaderMap>>>>,
+    headers: HeaderMap,
+    form: String,
+) -> Result<Json<Value>, StatusCode> {
     received.lock().unwrap().push(headers);
-    Json(json!({
+    if form.contains(FAILING_TOKEN) {
+        return Err(StatusCode::INTERNAL_SERVER_ERROR);
+    }
+    Ok(Json(json!({
         "active": true, "sub": SUBJECT, "aud": "orders-api", "client_id": "shop-7f3a", "iat": now() - 5, "exp": now() + 600,
-    }))
+    })))
 }
 
 /// Receives OTLP over HTTP, and can delay its responses.

@@ -6,11 +6,12 @@ use axum::Router;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::StatusCode;
-use opentelemetry::trace::{SpanId, SpanKind};
+use opentelemetry::KeyValue;
+use opentelemetry::trace::{SpanId, SpanKind, Status};
 use opentelemetry_sdk::trace::SpanData;
 
 use super::super::{CREDENTIAL, DevAlg, DevClaims, DevIssuer, config, send, service_for, verify};
-use super::mocks::{CLIENT_SECRET, MockIntrospection, OPAQUE, SUBJECT, SpanStore};
+use super::mocks::{CLIENT_SECRET, FAILING_TOKEN, MockIntrospection, OPAQUE, SUBJECT, SpanStore};
 use crate::serve::api::forward;
 use crate::serve::node::mesh;
 use crate::serve::{ForwardSettings, IssuerClients, Limits, Metrics, WatchedFiles, admin_api};
@@ -154,6 +155,45 @@ async fn traces_continue_from_the_caller_to_the_provider() {
     assert_eq!(attribute(verify, "authmesh.outcome").as_deref(), Some("verified"));
     assert_eq!(attribute(verify, "authmesh.level").as_deref(), Some("source"));
     assert_eq!(attribute(verify, "authmesh.issuer"), Some(setup.provider.url.clone()));
+}
+
+/// The spans of one request with this token.
+async fn trace_of(token: &str, expected: StatusCode) -> Vec<SpanData> {
+    let (store, _guard) = SpanStore::start();
+    let setup = TraceFixture::new().await;
+    let traceparent = format!("00-{TRACE}-{CALLER}-01");
+    assert_eq!(setup.verify(token, &[("traceparent", &traceparent)]).await, expected);
+    setup.mesh.shutdown().await;
+
+    let mut spans = store.all();
+    spans.retain(|span| span.span_context.trace_id().to_string() == TRACE);
+    spans
+}
+
+#[tokio::test]
+async fn a_request_that_gets_503_is_traced_as_an_error() {
+    let spans = trace_of(FAILING_TOKEN, StatusCode::SERVICE_UNAVAILABLE).await;
+    for name in ["GET /verify", "authmesh.verify", "authmesh.upstream", "POST"] {
+        assert_eq!(named(&spans, name).status, Status::error(""), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_token_is_traced_as_no_error() {
+    let spans = trace_of("eyJhbGciOiJub25lIn0.e30.", StatusCode::UNAUTHORIZED).await;
+    for name in ["GET /verify", "authmesh.verify"] {
+        assert_eq!(named(&spans, name).status, Status::Unset, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn status_codes_are_traced_as_numbers() {
+    let spans = trace_of(FAILING_TOKEN, StatusCode::SERVICE_UNAVAILABLE).await;
+    for (name, status) in [("GET /verify", 503), ("POST", 500)] {
+        let attributes = &named(&spans, name).attributes;
+        let expected = KeyValue::new("http.response.status_code", status);
+        assert!(attributes.contains(&expected), "{attributes:?}");
+    }
 }
 
 #[tokio::test]
