@@ -21,6 +21,8 @@ use crate::serve::base::reload::{WatchedFile, WatchedFiles};
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const MAX_QUOTED_CHARS: usize = 200;
+/// The default port of OTLP over gRPC.
+const GRPC_PORT: u16 = 4317;
 
 /// A file with additional root certificates for a collector.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -124,12 +126,13 @@ impl HttpClient for CollectorClient {
             let authority = request.uri().authority().map_or("", |authority| authority.as_str());
             let host = authority.rsplit('@').next().unwrap_or_default();
             let endpoint = format!("{host}{}", request.uri().path());
+            let port = request.uri().port_u16();
             let headers = request.headers().clone();
             let result = send(&http, request).await;
             let error = match &result {
                 Ok(response) if response.status().is_success() => None,
                 Ok(response) => Some(describe_rejection(response, &headers)),
-                Err(error) => Some(describe_error(&**error)),
+                Err(error) => Some(describe_error(&**error, port)),
             };
             if let Some(mesh) = mesh {
                 mesh.set_problem(TELEMETRY_FAILING, Some(&endpoint), error.as_deref());
@@ -158,9 +161,15 @@ async fn send(http: &reqwest::Client, request: Request<Bytes>) -> Result<Respons
 }
 
 /// The innermost cause, which is the most specific. A TLS error is rewritten in plain words.
-fn describe_error(error: &(dyn Error + 'static)) -> String {
+fn describe_error(error: &(dyn Error + 'static), port: Option<u16>) -> String {
     let cause = std::iter::successors(Some(error), |&error| error.source()).last();
-    tls_in_words(&cause.unwrap_or(error).to_string())
+    let cause = tls_in_words(&cause.unwrap_or(error).to_string());
+    // This is what hyper makes of the first frame of an HTTP/2 server.
+    if port == Some(GRPC_PORT) || cause.contains("invalid HTTP version") {
+        format!("{cause}. This seems to be a gRPC port: use the collector's OTLP/HTTP port, which is usually 4318")
+    } else {
+        cause
+    }
 }
 
 /// The status and the readable part of the body, which is text or a protobuf message around a text. Omits the values of

@@ -15,6 +15,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::metrics::{MeterProviderBuilder, PeriodicReader};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use opentelemetry_sdk::resource::TelemetryResourceDetector;
 use opentelemetry_sdk::trace::{BatchSpanProcessor, Sampler, SdkTracerProvider};
 use tokio::sync::oneshot;
 use tracing_subscriber::layer::Layer;
@@ -79,7 +80,9 @@ impl Exporters {
 
         let traces = export_target(Signal::Traces, settings.traces)?;
         let metrics = export_target(Signal::Metrics, settings.metrics)?;
-        let traces = traces.map(|target| target.tracer(settings)).transpose()?;
+        let traces = traces
+            .map(|target| target.tracer(sampler(settings, &variables)))
+            .transpose()?;
         let logs = export_target(Signal::Logs, config.audit.otlp)?
             .map(ExportTarget::logger)
             .transpose()?;
@@ -91,6 +94,7 @@ impl Exporters {
         }
 
         if traces.is_some() {
+            variables.warn_of_propagators();
             install_propagator(settings.propagate);
         }
         Ok(Self {
@@ -214,7 +218,7 @@ fn shut_down(shutdown: impl FnOnce() -> OTelSdkResult + Send + 'static) -> onesh
 }
 
 impl ExportTarget {
-    fn tracer(self, settings: &Telemetry) -> Result<SdkTracerProvider, ServeError> {
+    fn tracer(self, sampler: Sampler) -> Result<SdkTracerProvider, ServeError> {
         let exporter = SpanExporter::builder()
             .with_http()
             .with_http_client(self.client)
@@ -223,15 +227,11 @@ impl ExportTarget {
             .with_protocol(Protocol::HttpBinary)
             .build()
             .map_err(exporter_error)?;
-        let builder = SdkTracerProvider::builder()
+        Ok(SdkTracerProvider::builder()
             .with_span_processor(BatchSpanProcessor::builder(exporter).build())
-            .with_resource(self.resource);
-        Ok(match settings.sample {
-            // If the caller has made a sampling decision, follow it, so that its traces have no gaps.
-            Some(ratio) => builder.with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio)))),
-            None => builder,
-        }
-        .build())
+            .with_resource(self.resource)
+            .with_sampler(sampler)
+            .build())
     }
 
     fn logger(self) -> Result<audit::TrailLoggerProvider, ServeError> {
@@ -270,6 +270,7 @@ fn find_export_target(
     }
 
     variables.warn_of_client_certificate(signal);
+    variables.warn_of_compression(signal);
     let ca_file = ca_file(settings, variables, signal)?;
     let existing = clients.iter().find(|client| client.has_ca_file(ca_file.as_ref()));
     let client = match existing.cloned() {
@@ -287,6 +288,14 @@ fn find_export_target(
         headers: variables.headers(signal),
         resource: resource(config, variables),
     }))
+}
+
+fn sampler(settings: &Telemetry, variables: &Variables<impl Fn(&str) -> Option<String>>) -> Sampler {
+    match settings.sample {
+        // If the caller has made a sampling decision, follow it, so that its traces have no gaps.
+        Some(ratio) => Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(ratio))),
+        None => variables.sampler(),
+    }
 }
 
 fn exporter_error(error: impl std::fmt::Display) -> ServeError {
@@ -313,25 +322,20 @@ fn ca_file(
 /// Describes this node. The settings override OTEL_RESOURCE_ATTRIBUTES, which overrides the defaults.
 fn resource(config: &Config, variables: &Variables<impl Fn(&str) -> Option<String>>) -> Resource {
     let settings = &config.telemetry;
-    let node_attributes = [
-        ("service.version", env!("CARGO_PKG_VERSION")),
-        ("service.instance.id", config.cluster.node.as_str()),
-        ("authmesh.cluster", config.cluster.name.as_str()),
-    ]
-    .map(|(name, default)| {
-        KeyValue::new(
-            name,
-            variables.resource_attribute(name).unwrap_or_else(|| default.to_owned()),
-        )
-    });
-    let extra_attributes = settings
-        .attributes
-        .iter()
-        .map(|(name, value)| KeyValue::new(name.clone(), value.clone()));
+    let defaults = [
+        KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
+        KeyValue::new("service.instance.id", config.cluster.node.clone()),
+        KeyValue::new("authmesh.cluster", config.cluster.name.clone()),
+    ];
+    let attributes = variables.resource_attributes().into_iter();
+    let attributes = attributes.chain(settings.attributes.clone());
     let service_name = settings.service_name.clone().or_else(|| variables.service_name());
-    Resource::builder()
-        .with_attributes(node_attributes)
-        .with_attributes(extra_attributes)
+
+    // The SDK's default detectors would read OTEL_RESOURCE_ATTRIBUTES too, without decoding it.
+    Resource::builder_empty()
+        .with_detector(Box::new(TelemetryResourceDetector))
+        .with_attributes(defaults)
+        .with_attributes(attributes.map(|(name, value)| KeyValue::new(name, value)))
         .with_service_name(service_name.unwrap_or_else(|| "authmesh".to_owned()))
         .build()
 }

@@ -1,8 +1,8 @@
 //! The environment variables of OpenTelemetry's specification (sdk-environment-variables.md and protocol/exporter.md).
 //!
 //! OpenTelemetry's SDK reads most of them. This module reads those that decide whether and where to export. It also
-//! reads those for which that SDK ignores the rule that an empty value counts as unset. Unknown values cause a warning
-//! and are ignored.
+//! reads those that the SDK reads differently from the specification, or ignores without a warning. Unknown values
+//! cause a warning and are ignored.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -10,6 +10,8 @@ use std::path::PathBuf;
 
 use authmesh_core::text;
 use http::Uri;
+use opentelemetry_sdk::trace::Sampler;
+use percent_encoding::percent_decode_str;
 
 /// OpenTelemetry's term for a kind of telemetry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,6 +145,53 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
         }
     }
 
+    pub(super) fn warn_of_compression(&self, signal: Signal) {
+        let variable = self.get_for_signal(signal, "COMPRESSION");
+        if let Some((name, value)) = variable.filter(|(_, value)| !value.eq_ignore_ascii_case("none")) {
+            self.warn_unsupported(&name, &value, "telemetry is sent uncompressed");
+        }
+    }
+
+    /// `baggage` is part of the specification's default, and a node has no use for it.
+    pub(super) fn warn_of_propagators(&self) {
+        const NAME: &str = "OTEL_PROPAGATORS";
+        let Some(value) = self.get(NAME) else { return };
+        let mut propagators = value.split(',').map(|word| word.trim().to_ascii_lowercase());
+        if propagators.any(|propagator| !matches!(&*propagator, "tracecontext" | "baggage" | "")) {
+            let advice = "traces continue only through the W3C header `traceparent` (\"tracecontext\")";
+            self.warn_unsupported(NAME, &value, advice);
+        }
+    }
+
+    pub(super) fn sampler(&self) -> Sampler {
+        const NAME: &str = "OTEL_TRACES_SAMPLER";
+        let parent_based = |root| Sampler::ParentBased(Box::new(root));
+        let value = self.get(NAME).unwrap_or_default();
+        match &*value.to_ascii_lowercase() {
+            "always_on" => Sampler::AlwaysOn,
+            "always_off" => Sampler::AlwaysOff,
+            "traceidratio" => self.ratio_sampler(),
+            "parentbased_always_on" | "" => parent_based(Sampler::AlwaysOn),
+            "parentbased_always_off" => parent_based(Sampler::AlwaysOff),
+            "parentbased_traceidratio" => parent_based(self.ratio_sampler()),
+            _ => {
+                let advice = "using parentbased_always_on. To export fewer traces, set telemetry.sample";
+                self.warn_unsupported(NAME, &value, advice);
+                parent_based(Sampler::AlwaysOn)
+            }
+        }
+    }
+
+    fn ratio_sampler(&self) -> Sampler {
+        const NAME: &str = "OTEL_TRACES_SAMPLER_ARG";
+        let value = self.get(NAME).unwrap_or_else(|| "1".to_owned());
+        let ratio = value.parse().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+        Sampler::TraceIdRatioBased(ratio.unwrap_or_else(|| {
+            self.warn_unsupported(NAME, &value, "write a ratio from 0 to 1. Using 1");
+            1.0
+        }))
+    }
+
     /// Whether the signal can be sent over OTLP/HTTP. The protocol `grpc` disables the signal, because an endpoint from
     /// the environment is then a gRPC port. An endpoint from authmesh's own configuration is still used. Both cases
     /// cause only a warning, because platforms set these variables for every process.
@@ -182,14 +231,18 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
 
     pub(super) fn service_name(&self) -> Option<String> {
         self.get("OTEL_SERVICE_NAME")
-            .or_else(|| self.resource_attribute("service.name"))
+            .or_else(|| self.resource_attributes().remove("service.name"))
     }
 
-    pub(super) fn resource_attribute(&self, name: &str) -> Option<String> {
-        let attributes = self.get("OTEL_RESOURCE_ATTRIBUTES")?;
-        let mut pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
-        let (_, value) = pairs.rfind(|(key, _)| key.trim() == name)?;
-        Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+    /// The attributes in `OTEL_RESOURCE_ATTRIBUTES` that have a value, percent-decoded.
+    pub(super) fn resource_attributes(&self) -> HashMap<String, String> {
+        let decode = |text: &str| percent_decode_str(text.trim()).decode_utf8_lossy().into_owned();
+        let attributes = self.get("OTEL_RESOURCE_ATTRIBUTES").unwrap_or_default();
+        let pairs = attributes.split(',').filter_map(|pair| pair.split_once('='));
+        pairs
+            .map(|(name, value)| (decode(name), decode(value)))
+            .filter(|(_, value)| !value.is_empty())
+            .collect()
     }
 }
 
@@ -227,6 +280,31 @@ mod tests {
             assert_eq!(variables.exports(Signal::Traces), traces, "{value}");
             assert_eq!(variables.exports(Signal::Metrics), metrics, "{value}");
             assert_eq!(variables.into_warnings().len(), warnings, "{value}");
+        }
+    }
+
+    #[test]
+    fn samplers_follow_the_specification() {
+        for (name, argument, expected, warnings) in [
+            ("", "", "ParentBased(AlwaysOn)", 0),
+            ("always_on", "", "AlwaysOn", 0),
+            ("ALWAYS_OFF", "", "AlwaysOff", 0),
+            ("parentbased_always_off", "", "ParentBased(AlwaysOff)", 0),
+            ("traceidratio", "", "TraceIdRatioBased(1.0)", 0),
+            (
+                "parentbased_traceidratio",
+                "0.25",
+                "ParentBased(TraceIdRatioBased(0.25))",
+                0,
+            ),
+            ("traceidratio", "25", "TraceIdRatioBased(1.0)", 1),
+            ("traceidratio", "NaN", "TraceIdRatioBased(1.0)", 1),
+            ("xray", "", "ParentBased(AlwaysOn)", 1),
+        ] {
+            let set = [("OTEL_TRACES_SAMPLER", name), ("OTEL_TRACES_SAMPLER_ARG", argument)];
+            let variables = variables(&set);
+            assert_eq!(format!("{:?}", variables.sampler()), expected, "{name} {argument}");
+            assert_eq!(variables.into_warnings().len(), warnings, "{name} {argument}");
         }
     }
 

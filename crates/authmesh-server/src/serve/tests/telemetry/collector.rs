@@ -8,6 +8,7 @@ use http::StatusCode;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use prost::Message as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tracing_subscriber::layer::SubscriberExt as _;
 
 use super::super::files::issuer_with_private_authority;
@@ -203,6 +204,46 @@ async fn unusable_variables_are_warnings() {
 }
 
 #[tokio::test]
+async fn unsupported_features_are_warnings() {
+    for (name, value, warning_count) in [
+        ("OTEL_PROPAGATORS", "b3multi", 1),
+        ("OTEL_PROPAGATORS", "tracecontext,b3", 1),
+        ("OTEL_PROPAGATORS", "tracecontext, baggage", 0),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "gzip", 1),
+        ("OTEL_EXPORTER_OTLP_METRICS_COMPRESSION", "gzip", 1),
+        ("OTEL_EXPORTER_OTLP_COMPRESSION", "none", 0),
+        ("OTEL_TRACES_SAMPLER", "jaeger_remote", 1),
+    ] {
+        let exporters = from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:9"), (name, value)]);
+        let warnings = exporters.warnings().iter();
+        let about_it = warnings.filter(|warning| warning.starts_with(&format!("{name} is {value:?}")));
+        assert_eq!(about_it.count(), warning_count, "{name}={value}");
+    }
+}
+
+#[tokio::test]
+async fn an_export_to_a_grpc_port_names_the_port_for_http() {
+    /// An empty SETTINGS frame, which an HTTP/2 server sends first (RFC 9113, section 3.4).
+    const SERVER_PREFACE: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            stream.read_u8().await.unwrap();
+            stream.write_all(&SERVER_PREFACE).await.unwrap();
+            let _ = stream.read_to_end(&mut Vec::new()).await;
+        }
+    });
+    let exporters = Arc::new(from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url)]));
+    exporters.report_to(&TestServer::new(&[]).await.mesh);
+
+    let (log, _guard) = CapturedLog::begin();
+    export_span(&exporters).await;
+    assert!(log.text().contains("usually 4318"), "{}", log.text());
+}
+
+#[tokio::test]
 async fn rejected_exports_are_logged_once_and_without_the_api_key() {
     let accepts = Arc::new(AtomicBool::new(false));
     let respond = {
@@ -252,22 +293,38 @@ async fn the_certificate_variable_names_the_collector_s_authority() {
     }
 }
 
-#[tokio::test]
-async fn resource_attributes_of_the_platform_override_the_defaults() {
+/// The exported value of one resource attribute, if `OTEL_RESOURCE_ATTRIBUTES` is `attributes`.
+async fn exported_attribute(attributes: &str, name: &str) -> String {
     let collector = MockCollector::start(true).await;
     let exporters = Arc::new(from_variables(&[
         ("OTEL_EXPORTER_OTLP_ENDPOINT", &collector.url),
-        (
-            "OTEL_RESOURCE_ATTRIBUTES",
-            "a=b,service.instance.id=auth.pod-1.authmesh",
-        ),
+        ("OTEL_RESOURCE_ATTRIBUTES", attributes),
     ]));
     export_span(&exporters).await;
+
     let mut request = ExportTraceServiceRequest::decode(collector.bodies("traces").await.remove(0)).unwrap();
-    let attributes = request.resource_spans.remove(0).resource.unwrap().attributes;
-    let id = attributes
-        .into_iter()
-        .find(|attribute| attribute.key == "service.instance.id");
-    let expected = Value::StringValue("auth.pod-1.authmesh".into());
-    assert_eq!(id.unwrap().value.unwrap().value, Some(expected));
+    let exported = request.resource_spans.remove(0).resource.unwrap().attributes;
+    let found = exported.into_iter().find(|attribute| attribute.key == name);
+    match found.and_then(|attribute| attribute.value?.value) {
+        Some(Value::StringValue(value)) => value,
+        other => panic!("{name}: {other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn resource_attributes_of_the_platform_override_the_defaults() {
+    let attributes = "a=b,service.instance.id=auth.pod-1.authmesh";
+    let id = exported_attribute(attributes, "service.instance.id").await;
+    assert_eq!(id, "auth.pod-1.authmesh");
+}
+
+#[tokio::test]
+async fn resource_attributes_are_percent_decoded() {
+    for (attributes, name, expected) in [
+        ("team=Zo%C3%AB%2C%20Bob", "team", "Zoë, Bob"),
+        ("a%3Db=100%", "a=b", "100%"),
+        ("service.name=orders%20auth", "service.name", "orders auth"),
+    ] {
+        assert_eq!(exported_attribute(attributes, name).await, expected);
+    }
 }
