@@ -1,6 +1,9 @@
-//! Creates the gossip adapter from the configuration.
+//! Creates the gossip adapter from the configuration, and finds the address at which peers see this machine.
+
+use std::net::{IpAddr, SocketAddr};
 
 use authmesh_gossip::{ConfigError, GossipConfig, SwimGossip};
+use tokio::net::UdpSocket;
 
 use crate::config::Config;
 
@@ -18,4 +21,12 @@ pub(crate) fn settings(config: &Config) -> Option<GossipConfig> {
         probe_rtt: gossip.probe_rtt,
         suspicion: gossip.suspicion,
     })
+}
+
+/// The local address for packets to the first peer of `bind`'s IP version. Sends nothing.
+pub(crate) async fn local_address(bind: SocketAddr, peers: &[SocketAddr]) -> Option<IpAddr> {
+    let peer = peers.iter().find(|peer| peer.is_ipv4() == bind.is_ipv4())?;
+    let socket = UdpSocket::bind(SocketAddr::new(bind.ip(), 0)).await.ok()?;
+    socket.connect(peer).await.ok()?;
+    socket.local_addr().ok().map(|address| address.ip())
 }

@@ -56,6 +56,7 @@ mod listener {
 
 /// Builds the node from the configuration, and signs users out.
 mod node {
+    mod address;
     pub(crate) mod bootstrap;
     pub(crate) mod database;
     pub(crate) mod issuer;

@@ -10,7 +10,7 @@ use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
 use super::sign_out::SignOutService;
-use super::{database, mesh, token_table};
+use super::{address, database, mesh, token_table};
 use crate::config::Config;
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::{Metrics, ServeError};
@@ -48,6 +48,7 @@ impl<'a> NodeBuilder<'a> {
             None => None,
         };
         let issuers = IssuerClients::for_node(config, files)?;
+        let address = address::for_members(config, address).await;
         let (mut builder, table) = configure(config, address, &issuers, table, metrics, files)?;
 
         // If there is evidence of revocations that the node cannot load yet, it stays unready until it has them.

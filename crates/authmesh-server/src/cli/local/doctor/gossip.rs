@@ -1,6 +1,6 @@
 //! The `authmesh doctor` checks of this machine's gossip addresses and of the seeds.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::{UdpSocket, lookup_host};
@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 use super::report::Findings;
 use crate::cli::common::text::{count, sanitize};
 use crate::config::{Config, Gossip};
+use crate::gossip::local_address;
 
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -144,14 +145,6 @@ async fn check_advertised_address(gossip: &Gossip, seeds: &[SocketAddr], report:
     } else {
         report.ok(format!("this node advertises {address}"));
     }
-}
-
-/// The local address for packets to a seed. Sends nothing.
-async fn local_address(bind: SocketAddr, seeds: &[SocketAddr]) -> Option<IpAddr> {
-    let seed = seeds.iter().find(|seed| seed.is_ipv4() == bind.is_ipv4())?;
-    let socket = UdpSocket::bind(SocketAddr::new(bind.ip(), 0)).await.ok()?;
-    socket.connect(seed).await.ok()?;
-    socket.local_addr().ok().map(|address| address.ip())
 }
 
 #[cfg(test)]
