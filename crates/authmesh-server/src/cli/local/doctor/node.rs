@@ -19,10 +19,10 @@ pub(super) fn check(
     report.topic = "node";
     let config = &loaded.config;
     let Some(admin) = AdminClient::for_node(node, loaded, io)? else {
-        report.info(
-            "no running node was checked, because the admin API is disabled or has no credential. All checks ran from \
-             this machine",
-        );
+        let reason = why_no_admin_api(node, config);
+        report.info(format!(
+            "no running node was checked, because {reason}. All checks ran from this machine"
+        ));
         return Ok(());
     };
 
@@ -63,6 +63,19 @@ pub(super) fn check(
         );
     }
     Ok(())
+}
+
+fn why_no_admin_api(node: Option<&LocalNode>, config: &Config) -> &'static str {
+    let has_operators = config.admin.operators_file.is_some() || !config.operators.is_empty();
+    match (node, config.admin.listen) {
+        (Some(node), _) if node.file.admin_url.is_none() => "the node was started without its admin API",
+        (None, None) => "admin.listen is \"off\"",
+        (None, Some(address)) if address.ip().is_loopback() && !has_operators => {
+            "there is no admin credential yet. A node generates one when it first starts with --state-dir. After that, \
+             pass the same --state-dir to this command"
+        }
+        _ => "neither admin.token_file nor AUTHMESH_ADMIN_TOKEN has an admin credential",
+    }
 }
 
 const OTHER_CONFIG_ADVICE: &str =

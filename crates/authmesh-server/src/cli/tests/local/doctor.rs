@@ -59,6 +59,33 @@ fn doctor_fails_if_a_proxy_hides_a_sign_out_request() {
 }
 
 #[test]
+fn doctor_says_why_it_checks_no_running_node() {
+    let stub = Stub::start(&[]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("authmesh.toml");
+    for (listen, reason) in [
+        (
+            stub.url.trim_start_matches("http://"),
+            "generates one when it first starts",
+        ),
+        ("off", "admin.listen is \"off\""),
+        ("0.0.0.0:8500", "neither admin.token_file nor"),
+    ] {
+        let text = format!(
+            "admin.listen = {listen:?}\ndanger.allow_http = true\n[[issuers]]\nurl = {:?}\naudience = \"x\"\n",
+            stub.url
+        );
+        std::fs::write(&file, text).unwrap();
+        let report = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
+            .run()
+            .json();
+        let mut checks = report["checks"].as_array().unwrap().iter();
+        let finding = &checks.find(|check| check["topic"] == "node").unwrap()["what"];
+        assert!(finding.as_str().unwrap().contains(reason), "{finding}");
+    }
+}
+
+#[test]
 fn rejected_admin_credentials_are_a_warning() {
     let refused = json!({ "title": "admin-credential", "detail": "wrong" });
     let found = findings(401, &refused);
