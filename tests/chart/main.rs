@@ -15,6 +15,7 @@ mod refusals;
 mod rendering;
 mod secrets;
 mod sections;
+mod service_mesh;
 mod services;
 mod settings;
 mod tls;

@@ -1,8 +1,9 @@
-//! Configures Envoy like the gateways for Kubernetes that are built on it, for [`gateway`](crate::gateway).
+//! Configures Envoy like the gateways and sidecars for Kubernetes that are built on it, for [`gateway`](crate::gateway).
 //!
 //! The settings come from `internal/envoy/v3/listener.go` (Contour 1.33), `internal/xds/translator/extauth.go` and
 //! `listener.go` (Envoy Gateway 1.9), `pilot/pkg/security/authz/builder/extauthz.go` and
-//! `pilot/pkg/networking/core/listener_builder.go` (Istio 1.32).
+//! `pilot/pkg/networking/core/listener_builder.go` (Istio 1.32), and `buildHTTPInspector` in Istio's
+//! `listener_inbound.go`.
 
 use std::net::SocketAddr;
 
@@ -31,6 +32,46 @@ fn filter(name: &str, kind: &str, mut config: Value) -> Value {
 
 fn grpc_service(authority: &str, timeout: &Value) -> Value {
     json!({"envoy_grpc": {"cluster_name": "authmesh", "authority": authority}, "timeout": timeout})
+}
+
+fn address(socket: SocketAddr) -> Value {
+    json!({"socket_address": {"address": socket.ip(), "port_value": socket.port()}})
+}
+
+fn cluster(name: &str, socket: SocketAddr) -> Value {
+    json!({
+        "name": name,
+        "type": "STATIC",
+        "connect_timeout": "1s",
+        "load_assignment": {
+            "cluster_name": name,
+            "endpoints": [{"lb_endpoints": [{"endpoint": {"address": address(socket)}}]}],
+        },
+    })
+}
+
+/// Istio's sidecar for one port of a pod. It detects the protocol unless the Service's port declares plain TCP.
+///
+/// A real sidecar gets no datagrams. This one forwards them, because it has taken the pod's place at `listen`.
+pub(crate) fn sidecar_config(service_port: &Value, listen: SocketAddr, pod: SocketAddr) -> Value {
+    let extension = |name: &str, mut config: Value| {
+        config["@type"] = json!(format!("{TYPE_URL_PREFIX}.filters.{name}"));
+        json!({"name": name, "typed_config": config})
+    };
+    let to_pod = json!({"stat_prefix": "inbound", "cluster": "pod"});
+
+    let proxy = extension("network.tcp_proxy.v3.TcpProxy", to_pod.clone());
+    let mut tcp = json!({"name": "tcp", "address": address(listen), "filter_chains": [{"filters": [proxy]}]});
+    let name_prefix = service_port["name"].as_str().and_then(|name| name.split('-').next());
+    if service_port["appProtocol"].as_str().or(name_prefix) != Some("tcp") {
+        tcp["listener_filters"] = json!([extension("listener.http_inspector.v3.HttpInspector", json!({}))]);
+        tcp["listener_filters_timeout"] = json!("0s");
+    }
+
+    let proxy = extension("udp.udp_proxy.v3.UdpProxyConfig", to_pod);
+    let mut udp = json!({"name": "udp", "address": address(listen), "listener_filters": [proxy]});
+    udp["address"]["socket_address"]["protocol"] = json!("UDP");
+    json!({"static_resources": {"listeners": [tcp, udp], "clusters": [cluster("pod", pod)]}})
 }
 
 impl Setup {
@@ -150,19 +191,6 @@ impl Setup {
     }
 
     pub(crate) fn config(&self, listen: SocketAddr, authmesh: SocketAddr, upstream: SocketAddr) -> Value {
-        let address =
-            |socket: SocketAddr| json!({"socket_address": {"address": socket.ip(), "port_value": socket.port()}});
-        let cluster = |name: &str, socket: SocketAddr| {
-            json!({
-                "name": name,
-                "type": "STATIC",
-                "connect_timeout": "1s",
-                "load_assignment": {
-                    "cluster_name": name,
-                    "endpoints": [{"lb_endpoints": [{"endpoint": {"address": address(socket)}}]}],
-                },
-            })
-        };
         let mut authmesh_cluster = cluster("authmesh", authmesh);
         if self
             .filters

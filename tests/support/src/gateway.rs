@@ -5,10 +5,11 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::client::{http, try_send};
-use crate::envoy::Setup;
+use crate::envoy::{Setup, sidecar_config};
 use crate::ports::Port;
 use crate::process::{self, Process, command, started};
 use crate::{eventually, nginx, repository, tools};
@@ -141,6 +142,14 @@ impl Gateway {
     pub async fn envoy_with(setup: &Setup, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
         Self::run("Envoy", |scratch, port| {
             envoy_command(scratch, &setup.config(port.address(), authmesh, upstream).to_string())
+        })
+        .await
+    }
+
+    /// Starts Envoy as a service mesh's sidecar in front of `pod`, for this port of a Kubernetes Service.
+    pub async fn sidecar(service_port: &Value, pod: SocketAddr) -> Self {
+        Self::run("Envoy", |scratch, port| {
+            envoy_command(scratch, &sidecar_config(service_port, port.address(), pod).to_string())
         })
         .await
     }
