@@ -329,20 +329,74 @@ fn dashboard_shows_all_namespaces_by_default() {
 fn every_selector_of_the_dashboard_names_the_namespace() {
     for query in queries(dashboard()["panels"].as_array().unwrap()) {
         let selectors = query.matches(r#"{namespace=~"$namespace", "#).count();
-        assert_eq!(selectors, query.matches("authmesh_").count(), "{query}");
+        let metrics = query.matches("authmesh_").count() + query.matches(" up{").count();
+        assert_eq!(selectors, metrics, "{query}");
     }
+}
+
+/// The panels under the first heading.
+fn top_row(dashboard: &Value) -> impl Iterator<Item = &Value> {
+    let panels = dashboard["panels"].as_array().unwrap().iter();
+    panels.skip(1).take_while(|panel| panel["type"] != "row")
+}
+
+/// Checks that a panel of the top row shows exactly `expected`, ten minutes after these series have begun.
+fn assert_panel_shows(title: &str, series: &[(&str, &str)], expected: &[(&str, f64)]) {
+    let dashboard = dashboard();
+    let panel = top_row(&dashboard).find(|panel| panel["title"] == title).unwrap();
+    let query = ["$namespace", "$job", "$node"]
+        .into_iter()
+        .fold(queries([panel])[0].to_owned(), |query, all| query.replace(all, ".*"));
+
+    let series = series
+        .iter()
+        .map(|(name, values)| json!({"series": name, "values": values}));
+    let samples = expected
+        .iter()
+        .map(|(labels, value)| json!({"labels": labels, "value": value}));
+    let check = json!({
+        "expr": query.replace("$__rate_interval", "4m"),
+        "eval_time": "10m",
+        "exp_samples": samples.collect::<Vec<_>>(),
+    });
+    let case = json!({"interval": "1m", "input_series": series.collect::<Vec<_>>(), "promql_expr_test": [check]});
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("test.yaml"), json!({"tests": [case]}).to_string()).unwrap();
+
+    let (good, text) = promtool(folder.path(), &["test", "rules", "test.yaml"]);
+    assert!(good, "{text}");
+}
+
+#[test]
+fn top_row_of_the_dashboard_names_only_a_frozen_node() {
+    let series = [
+        (r#"up{job="auth", instance="1"}"#, "1x10"),
+        (r#"authmesh_coherent{job="auth", instance="1", node="healthy"}"#, "1x10"),
+        (r#"up{job="auth", instance="2"}"#, "1x2 0x7"),
+        (
+            r#"authmesh_coherent{job="auth", instance="2", node="frozen"}"#,
+            "1x2 stale",
+        ),
+        (r#"up{job="auth", instance="3"}"#, "1x2 stale"),
+        (
+            r#"authmesh_coherent{job="auth", instance="3", node="removed"}"#,
+            "1x2 stale",
+        ),
+        (r#"up{job="another-program", instance="4"}"#, "0x10"),
+    ];
+    assert_panel_shows("Nodes that do not respond", &series, &[(r#"{node="frozen"}"#, 1.0)]);
 }
 
 #[test]
 fn top_row_of_the_dashboard_shows_problems_and_durations() {
     let dashboard = dashboard();
-    let panels = dashboard["panels"].as_array().unwrap().iter();
     let mut metrics = Metrics::new();
-    for query in queries(panels.filter(|panel| panel["gridPos"]["y"] == 1)) {
+    for query in queries(top_row(&dashboard)) {
         add_metrics(query, &mut metrics);
     }
 
     let expected = [
+        "authmesh_coherent",
         "authmesh_commit_duration_seconds_bucket",
         "authmesh_l2_duration_seconds_bucket",
         "authmesh_log_duration_seconds_bucket",

@@ -1,11 +1,16 @@
 //! The status page in a real browser.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::mock_provider::MockProvider;
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::command;
+use authmesh_test_support::relay::{Chunk, Direction, Relay};
 use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -129,6 +134,45 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
     for (token, status) in tokens.iter().zip([200, 401, 401]) {
         a.verify(token).await.expect(status, "after");
     }
+}
+
+/// Waits until the first screen of a node's overview has these phrases.
+async fn check_overview(node: &Authmesh, phrases: &[&str]) {
+    let url = format!("http://{}", node.admin_address());
+    let setup = json!({ "url": url, "credential": ADMIN_TOKEN, "says": phrases });
+    let result = run_script("overview.mjs", &setup).await;
+    result.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_names_a_frozen_member() {
+    tools::require("chromium");
+    let cluster = Cluster::start().await;
+    let a = cluster.node("a").start().await;
+    let mut b = cluster.node("sleeper").start().await;
+
+    b.process().signal("STOP");
+    check_overview(&a, &["sleeper is not reporting"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_shows_a_slow_redis() {
+    tools::require("chromium");
+    let cluster = Cluster::start().await;
+    let is_slow = Arc::new(AtomicBool::new(false));
+    let delay_responses = {
+        let is_slow = Arc::clone(&is_slow);
+        move |chunk: &mut Chunk| {
+            if chunk.direction == Direction::Response && is_slow.load(Ordering::Relaxed) {
+                chunk.delay = Duration::from_millis(270);
+            }
+        }
+    };
+    let relay = Relay::filtered(cluster.redis.address(), delay_responses).await;
+    let node = cluster.node("a").redis(&[relay.url("redis")]).start().await;
+
+    is_slow.store(true, Ordering::Relaxed);
+    check_overview(&node, &["Redis responds slowly", "Redis responds in"]).await;
 }
 
 const ROUTES: &str = r#"

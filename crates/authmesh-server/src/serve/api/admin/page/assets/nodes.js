@@ -34,6 +34,18 @@ function metrics({ figures: stats }) {
   return [rate(stats.answers_per_minute / 60), hitRate, `${(stats.proof_age_ms / 1000).toFixed(1)} s ago`];
 }
 
+/** The overview's card about other nodes that are not live. Empty if there are none. */
+export function renderTroubledNodes({ members }) {
+  const troubled = members.filter((node) => !node.this && node.state !== "live");
+  if (troubled.length === 0) return [];
+  const lines = troubled.map((node) => {
+    const [, state, explanation] = nodeState(node);
+    return h("p", {}, h("b", {}, node.node), ` is ${state}${explanation ? ` (${explanation})` : ""}.`);
+  });
+  const link = note("For all nodes, see ", h("a", { href: "#nodes" }, "Nodes"), ".");
+  return [h("div", { class: "state warn" }, h("strong", {}, "Other nodes need attention."), lines, link)];
+}
+
 export default function nodes({ container, may, attempt, read }) {
   const filter = filterForm("Filter nodes", "Filter by name, address or version", () => load());
   const [summary, list] = [h("span", { class: "dim" }), h("div", {})];

@@ -2,10 +2,12 @@
 import { api, repeat } from "./api.js";
 import { bytes, chart, count, duration, h, micros, note, number, numberCell, rate, share, table } from "./dom.js";
 import { clientName, topClientSummary } from "./misses.js";
+import { renderTroubledNodes } from "./nodes.js";
 import { renderHealth } from "./problems.js";
 import { renderTopServices } from "./services.js";
 
 const MAX_SAMPLES = 360;
+const MAX_TROUBLED_NODES = 5;
 
 const acceptedCount = (sample) => sample.hits + sample.verified + sample.l2 + sample.stale;
 const checkCount = (sample) => acceptedCount(sample) + sample.refused + sample.could_not_answer;
@@ -121,31 +123,39 @@ function missesByClient(report) {
   );
 }
 
+function describeRedisTime({ redis }, { redis_round_trip_ms: time }) {
+  if (redis !== "connected" || time == null) return "";
+  return `Redis responds in ${time < 1 ? "under 1" : number(time)} ms`;
+}
+
 export default function overview({ container, heading, may, read }) {
   const [health, figures, causes] = [h("div", {}), h("div", {}), h("div", { class: "halves" })];
-  const services = h("div", {});
+  const [services, troubledNodes] = [h("div", {}), h("div", {})];
   // Screen readers announce only this, because the ages in the list change all the time.
   const announcement = h("p", { class: "hidden-visually", "aria-live": "polite" });
   const nodeCount = h("a", { href: "#nodes" });
+  const redisTime = h("span", { class: "dim" });
   const openForm = () => {
     location.hash = "revocations";
     addEventListener("hashchange", () => document.querySelector("input[name=value]")?.focus(), { once: true });
   };
-  heading.append(nodeCount);
+  heading.append(redisTime, nodeCount);
   if (may("revoke"))
     heading.append(h("button", { type: "button", class: "primary", onclick: openForm }, "Sign a user out"));
-  container.append(announcement, health, figures, services, causes);
+  container.append(announcement, health, troubledNodes, figures, services, causes);
   let samples = [];
   // Without Redis and gossip, the node has no list of members. Its list of problems then says why.
   const stopMemberPolling = repeat(15, async () => {
-    const nodes = await api("members?limit=1").catch(() => null);
+    const nodes = await api(`members?limit=${MAX_TROUBLED_NODES}`).catch(() => null);
     nodeCount.textContent = nodes?.total > 1 ? `${number(nodes.live)} of ${number(nodes.total)} nodes live` : "";
+    troubledNodes.replaceChildren(...(nodes ? renderTroubledNodes(nodes) : []));
   });
   const stopPolling = repeat(3, () =>
     read(async () => {
       const paths = ["health?troubled=true", `history?after=${samples.at(-1)?.at ?? 0}`, "stats", "misses", "followers"];
       const [report, lastHour, stats, misses, followers] = await Promise.all(paths.map((path) => api(path)));
       health.replaceChildren(renderHealth(report));
+      redisTime.textContent = describeRedisTime(report, stats);
       const summary = `Status: ${report.status}, ${count(report.problems.length, "problem")}`;
       if (announcement.textContent !== summary) announcement.textContent = summary;
       samples = [...samples, ...lastHour.samples].slice(-MAX_SAMPLES);
