@@ -29,9 +29,30 @@ async fn each_event_is_counted() {
 
     let expected = json!([{
         "name": SPACE, "hits": 1, "l2": 0, "loads": 1, "failures": 1, "timeouts": 1, "stale": 2, "uncacheable": 1,
-        "misses": 1, "unshared": 0, "failing": false,
+        "misses": 1, "unshared": 0, "writes": 1, "refusals": 0, "failing": false,
     }]);
     assert_eq!(json!(node.mesh.stats().namespaces), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_write_counts_once() {
+    let Reader { mesh, cache, .. } = Setup::new().warm_node().await;
+    let writes = || mesh.stats().namespaces[0].writes;
+
+    cache.increment(KEY, 1, SECOND).await.unwrap();
+    assert_eq!(writes(), 0);
+    cache.insert_if_absent("new", value("new")).await.unwrap();
+    assert_eq!(writes(), 1);
+    cache.insert(KEY, value("new")).await.unwrap();
+    assert_eq!(writes(), 2);
+    cache.remove(KEY).await.unwrap();
+    assert_eq!(writes(), 3);
+    cache.invalidate_tag(TAG).await.unwrap();
+    assert_eq!(writes(), 4);
+    cache.clear().await.unwrap();
+    assert_eq!(writes(), 5);
+    assert!(cache.write([KEY, "new"], || async {}).await.unwrap().committed);
+    assert_eq!(writes(), 6);
 }
 
 #[tokio::test(start_paused = true)]
@@ -72,7 +93,7 @@ async fn namespaces_beyond_the_limit_share_their_counters() {
 fn the_counters_of_an_older_node_lack_the_newer_fields() {
     let stats = NamespaceStats::default();
     let mut older = json!(stats);
-    for field in ["misses", "unshared"] {
+    for field in ["misses", "unshared", "writes", "refusals"] {
         older.as_object_mut().unwrap().remove(field).unwrap();
     }
     assert_eq!(serde_json::from_value::<NamespaceStats>(older).unwrap(), stats);

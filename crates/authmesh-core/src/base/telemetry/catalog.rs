@@ -290,10 +290,10 @@ const METRICS: &[Metric] = &[
     metric(Counter, "authmesh.cache.events", "{event}")
         .attributes(&[
             described("cache", &[], "a namespace, or `(other)` beyond the limit"),
-            enumerated("event", &["hit", "l2", "miss", "loaded", "load_failed", "timed_out", "stale", "uncacheable", "unshared"]),
+            enumerated("event", &["hit", "l2", "miss", "loaded", "load_failed", "timed_out", "stale", "uncacheable", "unshared", "write", "refused"]),
         ])
-        .meaning("Reads and loads of your own data, by namespace. `miss`: `get` or the cache API found no value. `uncacheable`: a value had too many tags, or was too large for L2. `unshared`: an inserted value may not have reached L2")
-        .alarm("`load_failed`, `timed_out`, `stale`, `uncacheable` or `unshared` grows"),
+        .meaning("Reads, loads and writes of your own data, by namespace. `miss`: `get` or the cache API found no value. `uncacheable`: a value had too many tags, or was too large for L2. `unshared`: an inserted value may not have reached L2. `write`: a call stored or invalidated values, or tried to. `refused`: the cache API refused a write as `busy`")
+        .alarm("`load_failed`, `timed_out`, `stale`, `uncacheable`, `unshared` or `refused` grows"),
     metric(Counter, "authmesh.keys.fetches", "{fetch}")
         .attributes(&[enumerated("result", &["ok", "failed", "shared", "refused"])])
         .meaning("JWKS fetches. `shared`: another node had already fetched the JWKS. `refused`: the cluster's rate limit \

@@ -47,6 +47,12 @@ pub struct NamespaceStats {
     /// Inserted values that other nodes may lack, because Redis failed or was slow.
     #[serde(default)]
     pub unshared: u64,
+    /// Calls that store or invalidate values, whatever their result. Counters and refused requests do not count.
+    #[serde(default)]
+    pub writes: u64,
+    /// Writes that the server's cache API refused as `busy`. The SDK refuses none.
+    #[serde(default)]
+    pub refusals: u64,
     /// Whether the loads keep failing.
     pub failing: bool,
 }
@@ -62,6 +68,8 @@ impl NamespaceStats {
         self.stale = self.stale.saturating_add(other.stale);
         self.uncacheable = self.uncacheable.saturating_add(other.uncacheable);
         self.unshared = self.unshared.saturating_add(other.unshared);
+        self.writes = self.writes.saturating_add(other.writes);
+        self.refusals = self.refusals.saturating_add(other.refusals);
         self.failing |= other.failing;
     }
 }
@@ -74,6 +82,8 @@ pub(crate) struct NamespaceCounters {
     pub(crate) stale: Counter,
     pub(crate) uncacheable: Counter,
     pub(crate) unshared: Counter,
+    pub(crate) writes: Counter,
+    pub(crate) refusals: Counter,
     loads: Counter,
     failures: Counter,
     timeouts: Counter,
@@ -126,6 +136,8 @@ impl NamespaceCounters {
             stale: self.stale.get(),
             uncacheable: self.uncacheable.get(),
             unshared: self.unshared.get(),
+            writes: self.writes.get(),
+            refusals: self.refusals.get(),
             failing: self
                 .streak
                 .lock()

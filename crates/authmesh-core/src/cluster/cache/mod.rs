@@ -342,10 +342,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, RevokeError> {
         let name = self.shared.name(key.as_ref());
         self.forget(&name);
-        self.shared
-            .node
-            .invalidate_and_wait(StatementBody::KeyInvalidation(name))
-            .await
+        self.shared.invalidate(StatementBody::KeyInvalidation(name)).await
     }
 
     /// Invalidates all entries of the namespace that have a tag, on every node. O(1). Returns as [`Cache::remove`].
@@ -357,7 +354,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// When the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
         let invalidation = self.shared.tag_invalidation(self.shared.tag(tag));
-        self.shared.node.invalidate_and_wait(invalidation).await
+        self.shared.invalidate(invalidation).await
     }
 
     /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
@@ -365,9 +362,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Errors
     /// When the node is shutting down.
     pub async fn clear(&self) -> Result<bool, RevokeError> {
-        let node = &self.shared.node;
-        node.invalidate_and_wait(tag_revocation(node, self.shared.namespace_tag))
-            .await
+        let invalidation = tag_revocation(&self.shared.node, self.shared.namespace_tag);
+        self.shared.invalidate(invalidation).await
     }
 
     /// Whether there is a value under a key, in L1 or L2.
@@ -392,6 +388,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ) -> Result<bool, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
+        self.shared.counters.writes.add();
         let is_stored = self.shared.store_if_absent(&name, &prepared).await?;
         if is_stored {
             // Otherwise this node would keep serving a stale value, or one that only its L1 has.
@@ -473,6 +470,11 @@ impl CacheState {
         let node = &*self.node;
         let has_room = node.machine().has_room_for_tag(node.now(), tag, node);
         tag_revocation(node, if has_room { tag } else { self.namespace_tag })
+    }
+
+    async fn invalidate(&self, invalidation: StatementBody) -> Result<bool, RevokeError> {
+        self.counters.writes.add();
+        self.node.invalidate_and_wait(invalidation).await
     }
 
     fn history(&self) -> &History {

@@ -250,6 +250,8 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             rules,
             guard: node.begin_writing().map_err(|_| WriteError::ShutDown)?,
         };
+        self.shared.counters.writes.add();
+
         // `write` stays on the caller's runtime, which drives its connections.
         let run = writer.run(write, Handle::current());
         Ok(node.spawn_on_own_runtime(run.in_current_span()))

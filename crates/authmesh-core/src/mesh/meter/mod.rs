@@ -216,6 +216,8 @@ fn register_namespaces(meter: &Meter, node: &Arc<Node>) {
                     ("stale", namespace.stale),
                     ("uncacheable", namespace.uncacheable),
                     ("unshared", namespace.unshared),
+                    ("write", namespace.writes),
+                    ("refused", namespace.refusals),
                 ];
                 for (event, count) in events {
                     let labels = [
