@@ -6,6 +6,8 @@ use std::time::Duration;
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::Method;
 use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::raw;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -92,4 +94,33 @@ async fn nodes_at_their_connection_limit_serve_health_checks_and_operators() {
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_cache_api_closes_further_connections() {
+    let idp = MockProvider::start().await;
+    let port = Port::reserve();
+    let folder = tempfile::tempdir().unwrap();
+    let token_file = folder.path().join("token");
+    std::fs::write(&token_file, "the-credential-of-the-cache-api-in-this-test").unwrap();
+    let section = format!(
+        "[cache_api]\nlisten = \"{}\"\ntoken_file = {token_file:?}\n",
+        port.address()
+    );
+    let node = Authmesh::builder(&idp.issuer()).server("max_connections = 2\n");
+    let node = node.sections(&section).start().await;
+
+    let mut kept = Vec::new();
+    for _ in 0..2 {
+        kept.push(send_request(port.address(), "none").await.1);
+    }
+    let request = b"GET / HTTP/1.0\r\n\r\n";
+    // Idle connections give up their permits only after 10 s, and the request would then get a response.
+    assert!(raw::exchange(port.address(), request, TIMEOUT).await.is_none());
+    let status = node.admin_json("/v1/status").await.to_string();
+    assert!(status.contains("the cache API is limited to 2 connections"), "{status}");
+
+    drop(kept);
+    let answer = raw::exchange(port.address(), request, TIMEOUT).await;
+    assert_eq!(answer.unwrap().status, 401);
 }

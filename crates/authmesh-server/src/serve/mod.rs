@@ -4,7 +4,7 @@
 //   run:      server, dry_run, config_reload, running_node, sockets, systemd
 //   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
-//   listener: accept, idle, transport, certificate, header_limit, slots, service, startup, wake
+//   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir
 //   observe:  rejection_log, logging, trail, telemetry, services, followers
 //   base:     credential, reload, problems, replies, limits, peer, task, error
@@ -44,6 +44,7 @@ mod routing {
 /// Accepts connections and enforces their limits, for any service.
 mod listener {
     pub(crate) mod accept;
+    pub(crate) mod backlog;
     pub(crate) mod certificate;
     pub(crate) mod header_limit;
     pub(crate) mod idle;

@@ -228,7 +228,7 @@ const METRICS: &[Metric] = &[
         .meaning("Unix time of the last report from a running or a closing worker of a service, or 0")
         .alarm("no node has workers of the service, and the last report was `running`: the service is cut off"),
     metric(Counter, "authmesh.connections.refused", "{connection}")
-        .meaning("Connections that exceeded the limit and got 503 (server only)")
+        .meaning("Connections that exceeded the limit, and got 503 or were closed (server only)")
         .alarm("it grows: raise `server.max_connections` or the limit of open files, or start more nodes"),
     metric(Counter, "authmesh.sign_outs", "{user}")
         .attributes(&[described("result", &["ended", "unknown", "failed"], "server only")])

@@ -5,6 +5,8 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::files::ConnectionLimits;
 
+const CACHE_API_BACKLOG_WAIT: Duration = Duration::from_secs(1);
+
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
     /// Maximum number of connections to the forward-auth listener.
@@ -15,6 +17,8 @@ pub(crate) struct Limits {
     pub(crate) overflow_wait: Duration,
     /// Maximum number of connections to each other listener. Further connections wait to be accepted.
     pub(crate) other_connections: usize,
+    /// How long such a connection waits before it is closed. `None`: without a limit.
+    pub(crate) backlog_wait: Option<Duration>,
     pub(crate) request_timeout: Duration,
     pub(crate) max_token_bytes: usize,
     /// Time for open requests to finish when the server stops.
@@ -28,6 +32,7 @@ impl Default for Limits {
             overflow: 512,
             overflow_wait: Duration::from_secs(1),
             other_connections: 10_000,
+            backlog_wait: None,
             request_timeout: Duration::from_secs(10),
             max_token_bytes: 16 << 10,
             drain: Duration::from_secs(5),
@@ -65,6 +70,7 @@ impl Limits {
                 default.overflow_wait
             },
             other_connections: configured_max.min(other),
+            backlog_wait: None,
             request_timeout: config.server.request_timeout,
             max_token_bytes: config.cache.max_token_bytes,
             drain: config.server.drain,
@@ -82,6 +88,14 @@ impl Limits {
             connections: connections.min(self.other_connections),
             overflow: 0,
             ..self
+        }
+    }
+
+    /// A client of the cache should rather fail than hang. A sign-out or a sign-in should rather wait.
+    pub(crate) fn for_cache_api(self) -> Self {
+        Self {
+            backlog_wait: Some(CACHE_API_BACKLOG_WAIT),
+            ..self.without_overflow(self.other_connections)
         }
     }
 }

@@ -17,6 +17,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::backlog::{Arrival, Backlog};
 use super::certificate::ServerCertificate;
 use super::header_limit::{ExplainingStream, HeaderLimit, MAX_HEADERS};
 use super::idle::{Activity, CloseMode, TrackedStream};
@@ -51,26 +52,23 @@ pub(crate) async fn serve<F: FastPath>(
     let service = Arc::new(service);
 
     let connections = TaskTracker::new();
-    loop {
-        let permit = tokio::select! {
-            () = stop.cancelled() => break,
-            permit = permits.next() => permit,
-        };
-        let Some(permit) = permit else { break };
-        let (stream, peer) = tokio::select! {
-            () = stop.cancelled() => break,
-            accepted = listener.accept() => match accepted {
-                Ok(accepted) => accepted,
-                Err(error) => {
-                    mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&error.to_string()));
-                    tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
-                    continue;
-                }
-            },
+    let mut backlog = Backlog::new(listener, limits.backlog_wait);
+    while let Some(arrival) = stop.run_until_cancelled(backlog.next(&permits)).await {
+        let (stream, peer, permit) = match arrival {
+            Ok(Arrival::Admitted(stream, peer, permit)) => (stream, peer, permit),
+            Ok(Arrival::Closed) => {
+                slots::count_rejected_connection();
+                let cause = format!("the cache API is limited to {} connections", limits.connections);
+                mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&cause));
+                continue;
+            }
+            Err(error) => {
+                mesh.set_problem(CONNECTIONS_REFUSED, None, Some(&error.to_string()));
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
+            }
         };
 
-        // A regular permit may have become free during the wait for a client.
-        let permit = permits.try_upgrade(permit);
         let overflow = permit.overflow();
         if overflow.is_some() && limits.overflow_wait.is_zero() {
             let cause = format!("the limit of open files allows only {} connections", limits.connections);
@@ -104,7 +102,7 @@ pub(crate) async fn serve<F: FastPath>(
         connections.spawn(client.serve());
     }
 
-    drop(listener);
+    drop(backlog);
     connections.close();
     if tokio::time::timeout(limits.drain, connections.wait()).await.is_err() {
         tracing::warn!(

@@ -31,6 +31,10 @@ pub(crate) fn rejected_connections() -> u64 {
     REJECTED_CONNECTIONS.load(Ordering::Relaxed)
 }
 
+pub(super) fn count_rejected_connection() {
+    REJECTED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+}
+
 #[derive(Debug)]
 pub(crate) struct ConnectionPermits {
     regular: Arc<Semaphore>,
@@ -154,7 +158,7 @@ pub(crate) async fn serve_overflow<F: FastPath>(
     } else if permits.upgrade(&permit).await {
         return next.run(request).await;
     } else {
-        REJECTED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
+        count_rejected_connection();
         F::reject(path, Rejection::too_many_connections())
     };
     if is_http1 {

@@ -74,9 +74,9 @@ impl RunningNode {
         );
         let mut listeners = vec![task::spawn(forward_auth)];
 
-        let mut serve = |name, socket, router, connections| {
+        let queueing = limits.without_overflow(limits.other_connections);
+        let mut serve = |name, socket, router, limits| {
             let service = <ListenerService>::new(router);
-            let limits = limits.without_overflow(connections);
             listeners.push(task::spawn(accept::serve(
                 socket,
                 certificate_for(name),
@@ -98,21 +98,21 @@ impl RunningNode {
                 // The admin API shows the routes and followers, and explains tokens by the routes.
                 router = router.layer(Extension(state));
             }
-            serve("admin", socket, router, limits.other_connections);
+            serve("admin", socket, router, queueing);
         }
 
         // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
             let router = logout::router(sign_out.mesh.clone(), budget, limits);
-            serve("logout", socket, router, budget.connections);
+            serve("logout", socket, router, limits.without_overflow(budget.connections));
         }
         if let Some((socket, credential)) = sockets.cache {
             let router = cache::router(mesh.clone(), credential, limits);
-            serve("cache_api", socket, router, limits.other_connections);
+            serve("cache_api", socket, router, limits.for_cache_api());
         }
         if let Some((socket, tokens)) = sockets.tokens.zip(sign_out.tokens) {
             let router = tokens::for_services(mesh.clone(), tokens, limits);
-            serve("tokens", socket, router, limits.other_connections);
+            serve("tokens", socket, router, queueing);
         }
 
         Self {

@@ -1,10 +1,10 @@
 //! Binds the sockets of all listeners. This comes first, so that a node with a port conflict never joins the cluster.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::config::Config;
 use crate::serve::ServeError;
@@ -14,6 +14,9 @@ use crate::serve::base::credential::Credential;
 use crate::serve::base::problems::{ADMIN_API_DISABLED, StartupProblems};
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::listener::certificate::ServerCertificate;
+
+/// With the default of 128, the kernel ignores the rest of a burst of connections, and their clients wait for seconds.
+const CACHE_API_BACKLOG: u32 = 4096;
 
 /// The bound sockets of a node, each with its listener's credential or rate limit ([`Budget`]).
 #[derive(Debug)]
@@ -65,7 +68,8 @@ impl Sockets {
             sockets.logout = Some((bind(address).await?, logout_budget(config)));
         }
         if let (Some(address), Some(token)) = (config.cache_api.listen, &config.cache_api.token) {
-            sockets.cache = Some((bind(address).await?, Credential::for_cache_api(config, token, files)));
+            let listener = bind_cache_api(address).map_err(|error| bind_error(address, &error))?;
+            sockets.cache = Some((listener, Credential::for_cache_api(config, token, files)));
         }
         if let Some(address) = config.tokens.as_ref().and_then(|tokens| tokens.listen) {
             sockets.tokens = Some(bind(address).await?);
@@ -124,10 +128,23 @@ fn logout_budget(config: &Config) -> Budget {
 }
 
 pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ServeError> {
-    TcpListener::bind(address).await.map_err(|error| {
-        let advice = bind_advice(error.kind());
-        ServeError::new(format!("cannot listen on {address}: {error}. {advice}"))
-    })
+    let listener = TcpListener::bind(address).await;
+    listener.map_err(|error| bind_error(address, &error))
+}
+
+fn bind_cache_api(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match address {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(CACHE_API_BACKLOG)
+}
+
+fn bind_error(address: SocketAddr, error: &io::Error) -> ServeError {
+    let advice = bind_advice(error.kind());
+    ServeError::new(format!("cannot listen on {address}: {error}. {advice}"))
 }
 
 /// The advice does not end with a period, so that a caller can continue the sentence with the setting's name.
