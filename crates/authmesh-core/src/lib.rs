@@ -150,7 +150,8 @@ mod base {
 /// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::cluster::cache::{InsertOutcome, insert_with_outcome};
+    pub use crate::cluster::cache::{InsertOutcome, count_refusal, insert_with_outcome};
+    pub use crate::mesh::handle::await_spare_time;
 }
 
 mod former_names;

@@ -9,6 +9,7 @@ mod hanging_redis;
 mod inserts;
 mod loads;
 mod model;
+mod pace;
 mod pair;
 mod spans;
 mod stale;

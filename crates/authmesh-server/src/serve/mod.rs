@@ -2,7 +2,7 @@
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
 //   run:      server, dry_run, config_reload, running_node, sockets, systemd
-//   api:      admin, forward, oauth, logout, cache, tokens, revocation_request, rest
+//   api:      admin, forward, oauth, logout, cache, write_limit, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, startup, wake
 //   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir
@@ -29,6 +29,7 @@ mod api {
     pub(crate) mod rest;
     pub(crate) mod revocation_request;
     pub(crate) mod tokens;
+    pub(crate) mod write_limit;
 }
 
 /// Finds the route rules for a client's request.

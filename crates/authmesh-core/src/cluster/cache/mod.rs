@@ -180,6 +180,11 @@ impl<V> fmt::Debug for Cache<V> {
     }
 }
 
+/// Counts a write that the server has refused.
+pub fn count_refusal<V>(cache: &Cache<V>) {
+    cache.shared.counters.refusals.add();
+}
+
 /// A value of any namespace. L1 holds values of many types.
 type AnyValue = Arc<dyn Any + Send + Sync>;
 

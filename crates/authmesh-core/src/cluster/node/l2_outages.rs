@@ -148,7 +148,10 @@ impl Node {
         let sent_at = Instant::now();
         let result = call.await;
         match &result {
-            Ok(_) => self.l2_outages.record_success(channel, sent_at),
+            Ok(_) => {
+                self.l2_outages.record_success(channel, sent_at);
+                self.pace.record_response(sent_at);
+            }
             Err(error) => {
                 self.l2_outages.record_error(channel, sent_at);
                 self.report_if_full(error);

@@ -14,6 +14,7 @@ mod gossip;
 mod invalidations;
 mod l2_outages;
 mod members;
+mod pace;
 mod ports;
 mod problems;
 mod redis_call;
@@ -104,6 +105,7 @@ pub(crate) struct Node {
     pub(crate) statements: statements::Statements,
     commit_outages: commit_waits::CommitOutages,
     l2_outages: l2_outages::L2Outages,
+    pace: pace::Pace,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.
@@ -227,6 +229,7 @@ impl Node {
             statements: statements::Statements::default(),
             commit_outages: commit_waits::CommitOutages::default(),
             l2_outages: l2_outages::L2Outages::new(lease),
+            pace: pace::Pace::default(),
             extensions: parts.extensions,
             counters: Counters::default(),
             statistics: Mutex::default(),

@@ -61,6 +61,12 @@ pub(crate) struct Inner {
     pub(crate) files: WatchedFiles,
 }
 
+/// Pauses for a part of a round trip to Redis, and then waits until the node has handled every event that is ready.
+/// Returns how long that took after the pause.
+pub async fn await_spare_time(mesh: &AuthMesh) -> Duration {
+    mesh.0.shared.node.await_spare_time().await
+}
+
 impl AuthMesh {
     /// The verifier of the configured issuers and their rules.
     #[must_use]

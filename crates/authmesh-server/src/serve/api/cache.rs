@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::internal::{InsertOutcome, insert_with_outcome};
+use authmesh_core::internal::{InsertOutcome, count_refusal, insert_with_outcome};
 use authmesh_core::jose::json::{DeserializeError, deserialize};
 use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
 use axum::body::Body;
@@ -25,6 +25,7 @@ use serde_json::value::RawValue;
 use super::rest::handler_types::{reject_body, reject_body_except, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
+use super::write_limit::{Slot, WriteLimit};
 use crate::config::parse_duration;
 use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
@@ -45,6 +46,7 @@ struct CacheApiState {
     mesh: AuthMesh,
     credential: Credential,
     limits: Limits,
+    write_limit: Arc<WriteLimit>,
     namespaces: Mutex<BTreeMap<String, Cache<Box<RawValue>>>>,
 }
 
@@ -54,6 +56,7 @@ type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
 pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> Router {
     let app = Arc::new(CacheApiState {
+        write_limit: WriteLimit::new(mesh.clone()),
         mesh,
         credential,
         limits,
@@ -133,6 +136,17 @@ impl CacheApiState {
             ));
         }
         Ok((self.cache(&namespace)?, key))
+    }
+
+    /// Call this after reading the request, so that a slow client holds no slot.
+    async fn admit_write(&self, cache: &Cache<Box<RawValue>>) -> Result<Slot<'_>, Problem> {
+        self.write_limit.admit().await.ok_or_else(|| {
+            count_refusal(cache);
+            Problem::new(
+                problem::BUSY,
+                "too many cache writes, and this one had no effect: try again",
+            )
+        })
     }
 }
 
@@ -221,10 +235,22 @@ async fn write(
     })?;
     let entry = CacheValue::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
     let entry = options.tags.into_iter().fold(entry, CacheValue::tag);
+    let is_only_if_absent = is_only_if_absent(&headers)?;
+
+    let _slot = app.admit_write(&cache).await?;
+    if !is_only_if_absent {
+        respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?)
+    } else if cache.insert_if_absent(key, entry).await? {
+        Ok(StatusCode::NO_CONTENT.into_response())
+    } else {
+        Ok(StatusCode::PRECONDITION_FAILED.into_response())
+    }
+}
+
+fn is_only_if_absent(headers: &HeaderMap) -> Result<bool, Problem> {
     match headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes) {
-        None => respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?),
-        Some(b"*") if cache.insert_if_absent(key, entry).await? => Ok(StatusCode::NO_CONTENT.into_response()),
-        Some(b"*") => Ok(StatusCode::PRECONDITION_FAILED.into_response()),
+        None => Ok(false),
+        Some(b"*") => Ok(true),
         Some(_) => Err(Problem::new(
             problem::BAD_VALUE,
             "If-None-Match supports only the value *",
@@ -245,6 +271,7 @@ fn respond_to_insert(outcome: InsertOutcome) -> Result<Response, Problem> {
 
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
+    let _slot = app.admit_write(&cache).await?;
     let is_committed = cache.remove(&key).await?;
     // The key may also name a counter, which `reset` deletes. If Redis is unavailable, the response says that the
     // change is not committed, so the caller retries.
@@ -262,6 +289,8 @@ async fn invalidate(
         path.map_err(|_| Problem::new(problem::BAD_VALUE, "the namespace is not valid UTF-8"))?;
     let tags = QueryOptions::read(query, &["tag"])?.tags;
     let cache = app.cache(&namespace)?;
+
+    let _slot = app.admit_write(&cache).await?;
     if tags.is_empty() {
         return Ok(Json(json!(ChangeResult::new(cache.clear().await?))));
     }
@@ -272,6 +301,7 @@ async fn invalidate(
     Ok(Json(json!(ChangeResult::new(is_committed))))
 }
 
+/// Needs no slot: like a read, it is one call to Redis that no other node has to apply.
 async fn increment(State(app): SharedState, path: EntryPath, query: Parameters) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
     let options = QueryOptions::read(query, &["by", "ttl"])?;

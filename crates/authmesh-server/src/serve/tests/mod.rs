@@ -2,6 +2,7 @@
 
 mod admin;
 mod cache_api;
+mod cache_overload;
 mod docs;
 mod files;
 mod forward;

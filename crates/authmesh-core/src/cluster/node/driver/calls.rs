@@ -183,6 +183,7 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     if result.is_ok() || is_in_log {
         node.commit_outages.end(statement.id.channel);
         node.l2_outages.record_success(statement.id.channel, sent_at);
+        node.pace.record_response(sent_at);
     } else {
         node.commit_outages.record_failure(statement.id.channel, sent_at);
     }

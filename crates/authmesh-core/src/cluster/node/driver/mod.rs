@@ -9,8 +9,11 @@ mod reports;
 mod tables;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::Poll;
 use std::time::Duration;
 
 use authmesh_proto::gossip::{self, MemberInfo};
@@ -19,7 +22,7 @@ use authmesh_proto::log::LogEntry;
 use authmesh_proto::node::{Action, CALL_TIMEOUT, Call, CallId, Input, Message, SharedState as _};
 use authmesh_proto::notice::{self, Notice};
 use tokio::sync::oneshot;
-use tokio::task::{Id, JoinSet};
+use tokio::task::{Id, JoinError, JoinSet, coop};
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
@@ -37,6 +40,8 @@ pub(crate) use tables::compare_table;
 
 /// The node's clock can differ from the runtime's, so it is read at least this often.
 const MAX_SLEEP: Duration = Duration::from_millis(250);
+/// Timers and actions wait for at most this many further events.
+const MAX_EVENTS_PER_TURN: usize = 32;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -47,6 +52,13 @@ enum JobResult {
     Input(Box<Input>),
     Subscribed(Option<BusStream>),
     GossipOpened(Option<GossipStream>),
+}
+
+/// `None` means that a stream has ended.
+enum Event {
+    JobEnded(Result<(Id, JobResult), JoinError>),
+    Bus(Option<BusEvent>),
+    Gossip(Option<GossipEvent>),
 }
 
 pub(crate) struct Driver {
@@ -89,7 +101,7 @@ impl Driver {
 
         let mut shutdown_deadline: Option<Instant> = None;
         // No event postpones the timer, or else a busy node would never tick.
-        let mut timer = std::pin::pin!(tokio::time::sleep(MAX_SLEEP));
+        let mut timer = pin!(tokio::time::sleep(MAX_SLEEP));
         while !shutdown_deadline.is_some_and(|deadline| node.statements.try_end(&node.machine(), deadline)) {
             let next_tick = Instant::now() + self.sleep_duration();
             if next_tick < timer.deadline() {
@@ -99,30 +111,61 @@ impl Driver {
             tokio::select! {
                 () = node.tasks.shutdown.cancelled(), if shutdown_deadline.is_none() => shutdown_deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT),
                 () = node.statements.wake.notified() => {}
-                Some(result) = self.jobs.join_next_with_id(), if !self.jobs.is_empty() => {
-                    let result = match result {
-                        Ok((id, result)) => {
-                            self.on_panic.remove(&id);
-                            Some(result)
-                        }
-                        Err(error) => self.on_panic.remove(&error.id()),
-                    };
-                    result.into_iter().for_each(|result| self.on_finished(result));
-                }
-                event = next(&mut self.notifications), if self.notifications.is_some() => self.on_bus(event),
-                event = next(&mut self.gossip), if self.gossip.is_some() => self.on_gossip(event),
+                event = self.next_event() => self.on_event(event),
                 () = &mut timer => {
                     self.tick();
                     timer.as_mut().reset(Instant::now() + MAX_SLEEP);
                 }
             }
+
+            let is_idle = self.handle_ready_events().await;
             self.execute_actions();
+            if is_idle {
+                node.pace.record_idle_driver();
+            }
         }
 
         self.leave().await;
         self.jobs.shutdown().await;
         // Wakes the callers that still wait for a statement.
         node.statements.release();
+    }
+
+    /// Cancel safe.
+    async fn next_event(&mut self) -> Event {
+        tokio::select! {
+            Some(result) = self.jobs.join_next_with_id(), if !self.jobs.is_empty() => Event::JobEnded(result),
+            event = next(&mut self.notifications) => Event::Bus(event),
+            event = next(&mut self.gossip) => Event::Gossip(event),
+        }
+    }
+
+    /// Returns whether no event is left.
+    async fn handle_ready_events(&mut self) -> bool {
+        for _ in 0..MAX_EVENTS_PER_TURN {
+            match poll_fn(|context| Poll::Ready(pin!(self.next_event()).poll(context))).await {
+                Poll::Ready(event) => self.on_event(event),
+                // A task that has used up its budget finds every channel empty.
+                Poll::Pending => return coop::has_budget_remaining(),
+            }
+        }
+        false
+    }
+
+    fn on_event(&mut self, event: Event) {
+        match event {
+            Event::JobEnded(Ok((id, result))) => {
+                self.on_panic.remove(&id);
+                self.on_finished(result);
+            }
+            Event::JobEnded(Err(error)) => {
+                if let Some(result) = self.on_panic.remove(&error.id()) {
+                    self.on_finished(result);
+                }
+            }
+            Event::Bus(event) => self.on_bus(event),
+            Event::Gossip(event) => self.on_gossip(event),
+        }
     }
 
     fn sleep_duration(&self) -> Duration {
@@ -381,7 +424,7 @@ impl Driver {
 async fn next<T>(stream: &mut Option<impl tokio_stream::Stream<Item = T> + Unpin>) -> Option<T> {
     match stream {
         Some(stream) => stream.next().await,
-        None => None,
+        None => pending().await,
     }
 }
 

@@ -95,8 +95,8 @@ kinds! {
     REVOCATIONS_FULL: "marks-full", INSUFFICIENT_STORAGE,
         "The revocation table is full. Existing revocations are never evicted to make room for new ones.";
     BUSY: "busy", SERVICE_UNAVAILABLE,
-        "The node is busy, and the request had no effect: too many revocations are waiting to be committed, or a \
-         consistency check is already running. Retry after the time in `Retry-After`.";
+        "The node is busy, and the request had no effect: too many revocations are waiting to be committed, the cache \
+         API gets too many writes, or a consistency check is already running. Retry after the time in `Retry-After`.";
     SHUTTING_DOWN: "shutting-down", SERVICE_UNAVAILABLE,
         "The node is shutting down.";
     STORE_UNAVAILABLE: "store", SERVICE_UNAVAILABLE,

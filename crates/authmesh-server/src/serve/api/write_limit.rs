@@ -1,0 +1,139 @@
+//! Lets cache writes start only as fast as the node and Redis can do them, so that sign-outs never queue behind them.
+//!
+//! A write needs a slot. It returns the slot when it ends, or when the node next has spare time. From then on the write
+//! only waits for Redis, which costs nothing. So a slow Redis lets many writes run at once, and a busy node few.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::await_spare_time;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::serve::base::task;
+
+/// Few, because every node of the cluster has to apply each write.
+pub(crate) const MAX_SLOTS: usize = 8;
+/// A node that needs longer to handle its ready events halves its slots. Otherwise it adds one.
+const MAX_LAG: Duration = Duration::from_millis(20);
+pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
+/// Bounds the memory of waiting requests.
+pub(crate) const MAX_WAITING: usize = 4096;
+
+#[derive(Debug)]
+pub(crate) struct WriteLimit {
+    mesh: AuthMesh,
+    free_slots: Semaphore,
+    state: Mutex<State>,
+}
+
+#[derive(Debug)]
+struct State {
+    /// How often all slots were reclaimed.
+    round: u64,
+    slots: usize,
+    taken_slots: usize,
+    waiting_writes: usize,
+    is_reclaiming: bool,
+}
+
+#[must_use]
+pub(crate) struct Slot<'a> {
+    limit: &'a WriteLimit,
+    round: u64,
+}
+
+/// Counts a write as waiting, also if its request is cancelled.
+struct Waiting<'a>(&'a WriteLimit);
+
+impl WriteLimit {
+    pub(crate) fn new(mesh: AuthMesh) -> Arc<Self> {
+        Arc::new(Self {
+            mesh,
+            free_slots: Semaphore::new(MAX_SLOTS),
+            state: Mutex::new(State {
+                round: 0,
+                slots: MAX_SLOTS,
+                taken_slots: 0,
+                waiting_writes: 0,
+                is_reclaiming: false,
+            }),
+        })
+    }
+
+    /// Writes get their slots in the order of their arrival. `None`: the write is refused. Cancel safe.
+    pub(crate) async fn admit(self: &Arc<Self>) -> Option<Slot<'_>> {
+        let permit = match self.free_slots.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => {
+                let _waiting = self.begin_waiting()?;
+                timeout(MAX_WAIT, self.free_slots.acquire()).await.ok()?.ok()?
+            }
+        };
+        permit.forget();
+
+        let mut state = self.state.lock();
+        state.taken_slots += 1;
+        Some(Slot {
+            limit: self,
+            round: state.round,
+        })
+    }
+
+    fn begin_waiting(self: &Arc<Self>) -> Option<Waiting<'_>> {
+        let mut state = self.state.lock();
+        if state.waiting_writes == MAX_WAITING {
+            return None;
+        }
+
+        state.waiting_writes += 1;
+        if !std::mem::replace(&mut state.is_reclaiming, true) {
+            task::spawn(Arc::clone(self).reclaim_while_writes_wait());
+        }
+        Some(Waiting(self))
+    }
+
+    async fn reclaim_while_writes_wait(self: Arc<Self>) {
+        loop {
+            let lag = await_spare_time(&self.mesh).await;
+
+            let mut state = self.state.lock();
+            if state.waiting_writes == 0 {
+                state.is_reclaiming = false;
+                return;
+            }
+            self.free_slots.add_permits(state.begin_round(lag));
+        }
+    }
+}
+
+impl State {
+    /// Reclaims the taken slots. Returns how many slots become free.
+    fn begin_round(&mut self, lag: Duration) -> usize {
+        // These belong to writes that have not run since they got them.
+        let promised_slots = self.slots - std::mem::take(&mut self.taken_slots);
+        let wanted_slots = if lag > MAX_LAG { self.slots / 2 } else { self.slots + 1 };
+
+        self.round += 1;
+        self.slots = wanted_slots.clamp(1, MAX_SLOTS).max(promised_slots);
+        self.slots - promised_slots
+    }
+}
+
+impl Drop for Slot<'_> {
+    fn drop(&mut self) {
+        let mut state = self.limit.state.lock();
+        if state.round == self.round {
+            state.taken_slots -= 1;
+            self.limit.free_slots.add_permits(1);
+        }
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().waiting_writes -= 1;
+    }
+}

@@ -1,0 +1,311 @@
+//! Tests the limit on the writes of the cache API, in virtual time.
+
+use std::collections::BTreeMap;
+
+use authmesh_core::ports::Effect;
+use authmesh_core::{CommitState, NamespaceStats};
+use authmesh_testkit::{Action, Call, Faulty, Op, TestClock, TestIssuer};
+use parking_lot::Mutex;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::serve::api::cache;
+use crate::serve::api::write_limit::{MAX_SLOTS, MAX_WAIT, MAX_WAITING, WriteLimit};
+use crate::serve::base::credential::Credential;
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A node with the cache API, and its connection to Redis.
+#[derive(Clone)]
+struct Writer {
+    mesh: AuthMesh,
+    wire: Arc<Faulty<Cluster>>,
+    router: Router,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Outcome {
+    Done,
+    Busy,
+    Failed,
+}
+
+impl Writer {
+    async fn start() -> Self {
+        let clock = Arc::new(TestClock::at(now()));
+        let cluster = Cluster::with(authmesh_core::memory::Limits::default(), Arc::clone(&clock) as _);
+        let wire = Faulty::new(Arc::new(cluster));
+        let builder = AuthMesh::builder().key_ring(authmesh_testkit::key_ring());
+        let builder = TestIssuer::at(clock.clone()).add_to(builder.clock(clock));
+        let mesh = builder.join(Arc::clone(&wire)).start().await.unwrap();
+
+        let credential = Credential::new(Secret::new(CREDENTIAL).unwrap());
+        let router = cache::router(mesh.clone(), credential, Limits::default());
+        Self { mesh, wire, router }
+    }
+
+    async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Response<Body> {
+        let bearer = format!("Bearer {CREDENTIAL}");
+        let headers = [&[("Authorization", bearer.as_str())], headers].concat();
+        let body = if method == "PUT" { "1" } else { "" };
+        call(&self.router, method, &format!("/v1/cache/{path}"), &headers, body).await
+    }
+
+    async fn status(&self, method: &str, path: &str) -> u16 {
+        self.send(method, path, &[]).await.status().as_u16()
+    }
+
+    async fn put(&self, key: usize) -> Outcome {
+        let response = self.send("PUT", &format!("items/{key}"), &[]).await;
+        if response.status() == 204 {
+            Outcome::Done
+        } else if is_busy(response).await {
+            Outcome::Busy
+        } else {
+            Outcome::Failed
+        }
+    }
+
+    /// Sends a `PUT` for each key, without waiting for earlier responses.
+    async fn put_all(&self, keys: usize, keys_per_step: usize, step: Duration) -> BTreeMap<usize, Outcome> {
+        let mut puts = JoinSet::new();
+        for key in 0..keys {
+            let writer = self.clone();
+            puts.spawn(async move { (key, writer.put(key).await) });
+            if (key + 1) % keys_per_step == 0 {
+                sleep(step).await;
+            }
+        }
+        puts.join_all().await.into_iter().collect()
+    }
+
+    /// 200 writes a second, for longer than a write can wait.
+    async fn put_ordinary_traffic(&self) -> BTreeMap<usize, Outcome> {
+        self.put_all(800, 1, 5 * MS).await
+    }
+
+    /// Redis does one call at a time. A `PUT` needs three.
+    fn limit_redis(&self, time_per_call: Duration) {
+        let free_at = Mutex::new(Instant::now());
+        self.wire.faults().when(is_request).decide(move |_| {
+            let mut free_at = free_at.lock();
+            *free_at = Instant::now().max(*free_at) + time_per_call;
+            Action::Delay(*free_at - Instant::now())
+        });
+    }
+
+    /// Sends more writes than can start within [`MAX_WAIT`], and returns while they wait.
+    async fn congest(&self) -> JoinSet<Outcome> {
+        self.wire.faults().when(is_request).delay(184 * MS);
+        self.put(0).await;
+        let mut puts = JoinSet::new();
+        for key in 0..1000 {
+            let writer = self.clone();
+            puts.spawn(async move { writer.put(key).await });
+        }
+        sleep(MS).await;
+        puts
+    }
+
+    fn stats(&self, name: &str) -> NamespaceStats {
+        let mut namespaces = self.mesh.stats().namespaces.into_iter();
+        namespaces.find(|stats| stats.name == name).unwrap()
+    }
+}
+
+fn is_request(call: &Call) -> bool {
+    matches!(call.op(), Op::Commit | Op::Lease | Op::StoreValue | Op::Heads)
+}
+
+async fn is_busy(response: Response<Body>) -> bool {
+    let problem = json_body(response).await;
+    problem["type"].as_str().is_some_and(|name| name.ends_with("busy"))
+}
+
+fn count(outcomes: &BTreeMap<usize, Outcome>, wanted: &Outcome) -> usize {
+    outcomes.values().filter(|outcome| *outcome == wanted).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn too_many_writes_do_not_delay_a_sign_out() {
+    let writer = Writer::start().await;
+    writer.limit_redis(MS / 2);
+    let sign_out = async {
+        sleep(SECOND).await;
+        let began = Instant::now();
+        let receipt = writer
+            .mesh
+            .revoke(Subject::new(authmesh_testkit::ISSUER, "alice"))
+            .await;
+        (receipt.unwrap().state, began.elapsed())
+    };
+
+    let (_, (state, duration)) = tokio::join!(writer.put_all(3000, 3, MS), sign_out);
+    assert_eq!(state, CommitState::Committed);
+    assert!(duration < 250 * MS, "{duration:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn under_overload_each_write_is_stored_or_has_no_effect() {
+    let writer = Writer::start().await;
+    // About 670 writes a second.
+    writer.limit_redis(MS / 2);
+    let outcomes = writer.put_all(2000, 4, MS).await;
+    assert_eq!(count(&outcomes, &Outcome::Failed), 0);
+    assert!((700..1300).contains(&count(&outcomes, &Outcome::Done)), "{outcomes:?}");
+
+    for (key, outcome) in outcomes {
+        let expected = if outcome == Outcome::Done { 200 } else { 404 };
+        assert_eq!(writer.status("GET", &format!("items/{key}")).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_write_is_refused_after_a_second() {
+    for (method, path, headers) in [
+        ("PUT", "carts/alice", &[][..]),
+        ("PUT", "carts/bob", &[("If-None-Match", "*")]),
+        ("DELETE", "carts/alice", &[]),
+        ("DELETE", "carts?tag=acme", &[]),
+        ("DELETE", "carts", &[]),
+    ] {
+        let writer = Writer::start().await;
+        assert_eq!(writer.status("PUT", "carts/alice?tag=acme").await, 204);
+        let _puts = writer.congest().await;
+        // The earlier writes leave the queue 1 ms before this one, and no round of 23 ms ends in between.
+        let began = Instant::now();
+        let response = writer.send(method, path, headers).await;
+
+        assert_eq!(began.elapsed(), MAX_WAIT, "{method} {path}");
+        assert_eq!(response.status(), 503);
+        assert_eq!(header(&response, "Retry-After"), "1");
+        assert!(is_busy(response).await);
+        assert_eq!(writer.status("GET", "carts/alice").await, 200);
+        let stats = writer.stats("carts");
+        assert_eq!((stats.writes, stats.refusals), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_counters_and_the_sdk_do_not_wait() {
+    let writer = Writer::start().await;
+    let _puts = writer.congest().await;
+
+    let began = Instant::now();
+    assert_eq!(writer.status("POST", "logins/alice/increment").await, 200);
+    assert_eq!(writer.status("GET", "logins/alice").await, 200);
+    assert_eq!(began.elapsed(), Duration::ZERO);
+
+    let names = writer.mesh.cache::<u8>(authmesh_core::Namespace::new("names")).unwrap();
+    assert!(names.remove("alice").await.unwrap());
+    assert!(began.elapsed() < MAX_WAIT / 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_at_an_idle_node_waits() {
+    for distance in [MS, 50 * MS] {
+        let writer = Writer::start().await;
+        writer.wire.faults().when(is_request).delay(distance);
+        let outcomes = writer.put_all(500, 500, Duration::ZERO).await;
+        assert_eq!(count(&outcomes, &Outcome::Done), 500, "{distance:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_redis_is_no_overload() {
+    for distance in [50 * MS, 240 * MS] {
+        let writer = Writer::start().await;
+        writer.wire.faults().when(is_request).delay(distance);
+        let outcomes = writer.put_ordinary_traffic().await;
+        assert_eq!(count(&outcomes, &Outcome::Done), outcomes.len(), "{distance:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redis_that_hangs_or_is_down_is_no_overload() {
+    for action in [Action::Hang, Action::Lose] {
+        let writer = Writer::start().await;
+        let fault = action.clone();
+        writer.wire.faults().when(is_request).decide(move |_| fault.clone());
+        let outcomes = writer.put_ordinary_traffic().await;
+        assert_eq!(count(&outcomes, &Outcome::Busy), 0, "{action:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hanging_shard_fails_no_write_to_the_others() {
+    let writer = Writer::start().await;
+    let hanging_keys = Arc::new(Mutex::new(BTreeSet::new()));
+    let seen = Arc::clone(&hanging_keys);
+    let needs_shard = move |call: &Call| {
+        let name = match call {
+            Call::Commit(commit) => match commit.effect {
+                Effect::Drop(name) => name,
+                Effect::Mark(_) => return false,
+            },
+            Call::ReadValue { name } | Call::Lease { name, .. } | Call::StoreValue { name, .. } => *name,
+            _ => return call.op() == Op::Heads,
+        };
+        let is_on_shard = name.slot().channel.index() % 3 == 0;
+        if is_on_shard && call.op() == Op::Commit {
+            seen.lock().insert(name);
+        }
+        is_on_shard
+    };
+    writer.wire.faults().when(needs_shard).hang();
+
+    let outcomes = writer.put_ordinary_traffic().await;
+    assert_eq!(count(&outcomes, &Outcome::Busy), 0);
+    let unshared = usize::try_from(writer.stats("items").unshared).unwrap();
+    assert_eq!(unshared, hanging_keys.lock().len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queue_is_bounded_and_cancelled_writes_leave_it() {
+    let limit = WriteLimit::new(Writer::start().await.mesh);
+    for _ in 0..2 {
+        let mut admissions: Vec<_> = (0..MAX_SLOTS + MAX_WAITING).map(|_| Box::pin(limit.admit())).collect();
+        let mut slots = Vec::new();
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut poll =
+            |admission: std::pin::Pin<&mut _>| std::pin::pin!(tokio::task::unconstrained(admission)).poll(&mut context);
+        for admission in &mut admissions {
+            if let std::task::Poll::Ready(slot) = poll(admission.as_mut()) {
+                slots.push(Option::expect(slot, "the queue has room"));
+            }
+        }
+        assert_eq!(slots.len(), MAX_SLOTS);
+
+        let began = Instant::now();
+        assert!(limit.admit().await.is_none());
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
+    let limit = WriteLimit::new(Writer::start().await.mesh);
+    let started = Arc::new(Mutex::new(0));
+    let mut writes = JoinSet::new();
+    for _ in 0..100 {
+        let (limit, started) = (Arc::clone(&limit), Arc::clone(&started));
+        writes.spawn(async move {
+            let _slot = limit.admit().await.unwrap();
+            *started.lock() += 1;
+            std::future::pending::<()>().await;
+        });
+    }
+
+    // Each step is one round. A long one stands for a time in which the node got no CPU.
+    let mut starts = Vec::new();
+    for step in [0, 30, 30, 30, 30, 1, 1, 1] {
+        tokio::time::advance(step * MS).await;
+        for _ in 0..20 {
+            tokio::task::yield_now().await;
+        }
+        starts.push(std::mem::take(&mut *started.lock()));
+    }
+    assert_eq!(starts, [8, 4, 2, 1, 1, 2, 3, 4]);
+}
