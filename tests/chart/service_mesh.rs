@@ -43,7 +43,7 @@ async fn start_pods(cluster: &Cluster, service_port: &Value) -> [Pod; 3] {
 async fn nodes_behind_sidecars_stay_coherent_when_redis_stops() {
     let mut cluster = Cluster::start().await;
     let pods = start_pods(&cluster, &gossip_service_port()).await;
-    let token = cluster.token("alice").await;
+    let token = cluster.idp.token("alice");
     for Pod { node, .. } in &pods {
         eventually("the node has a lease through gossip", async || {
             let health = node.admin_json("/v1/health").await;
@@ -72,8 +72,7 @@ async fn nodes_behind_sidecars_stay_coherent_when_redis_stops() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_and_doctor_name_a_sidecar_that_holds_up_gossip() {
-    let mut undeclared = gossip_service_port();
-    undeclared["appProtocol"].take();
+    let undeclared = json!({"name": "gossip"});
     let cluster = Cluster::start().await;
     let pods = start_pods(&cluster, &undeclared).await;
     let node = &pods[0].node;
