@@ -388,6 +388,35 @@ fn top_row_of_the_dashboard_names_only_a_frozen_node() {
 }
 
 #[test]
+fn top_row_of_the_dashboard_counts_writes_and_refusals_by_cache() {
+    let series = [
+        (
+            r#"authmesh_cache_events_total{cache="imports", event="write", node="a"}"#,
+            "0+600x10",
+        ),
+        (
+            r#"authmesh_cache_events_total{cache="imports", event="write", node="b"}"#,
+            "0+600x10",
+        ),
+        (
+            r#"authmesh_cache_events_total{cache="imports", event="refused"}"#,
+            "0+6000x10",
+        ),
+        (
+            r#"authmesh_cache_events_total{cache="profiles", event="write"}"#,
+            "0+60x10",
+        ),
+        (
+            r#"authmesh_cache_events_total{cache="profiles", event="refused"}"#,
+            "0x10",
+        ),
+    ];
+    let [imports, profiles] = [r#"{cache="imports"}"#, r#"{cache="profiles"}"#];
+    assert_panel_shows("Cache writes", &series, &[(imports, 20.0), (profiles, 1.0)]);
+    assert_panel_shows("Refused cache writes", &series, &[(imports, 100.0)]);
+}
+
+#[test]
 fn top_row_of_the_dashboard_shows_problems_and_durations() {
     let dashboard = dashboard();
     let mut metrics = Metrics::new();
@@ -396,6 +425,7 @@ fn top_row_of_the_dashboard_shows_problems_and_durations() {
     }
 
     let expected = [
+        "authmesh_cache_events_total",
         "authmesh_coherent",
         "authmesh_commit_duration_seconds_bucket",
         "authmesh_l2_duration_seconds_bucket",

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
+use authmesh_test_support::client::{http, send};
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::dev::DevCluster;
 use authmesh_test_support::mock_provider::MockProvider;
@@ -136,10 +137,10 @@ async fn the_page_is_green_only_for_a_complete_sign_out() {
     }
 }
 
-/// Waits until the first screen of a node's overview has these phrases.
-async fn check_overview(node: &Authmesh, phrases: &[&str]) {
+/// Waits until the first screen of a node's overview has these phrases. Once the page is open, `frozen` is suspended.
+async fn check_overview(node: &Authmesh, frozen: Option<&Authmesh>, phrases: &[&str]) {
     let url = format!("http://{}", node.admin_address());
-    let setup = json!({ "url": url, "credential": ADMIN_TOKEN, "says": phrases });
+    let setup = json!({ "url": url, "credential": ADMIN_TOKEN, "says": phrases, "freeze": frozen.map(Authmesh::id) });
     let result = run_script("overview.mjs", &setup).await;
     result.unwrap_or_else(|error| panic!("{error}"));
 }
@@ -149,10 +150,8 @@ async fn the_overview_names_a_frozen_member() {
     tools::require("chromium");
     let cluster = Cluster::start().await;
     let a = cluster.node("a").start().await;
-    let mut b = cluster.node("sleeper").start().await;
-
-    b.process().signal("STOP");
-    check_overview(&a, &["sleeper is not reporting"]).await;
+    let b = cluster.node("sleeper").start().await;
+    check_overview(&a, Some(&b), &["sleeper is not reporting"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,7 +171,29 @@ async fn the_overview_shows_a_slow_redis() {
     let node = cluster.node("a").redis(&[relay.url("redis")]).start().await;
 
     is_slow.store(true, Ordering::Relaxed);
-    check_overview(&node, &["Redis responds slowly", "Redis responds in"]).await;
+    check_overview(&node, None, &["Redis responds slowly", "Redis responds in"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_overview_counts_the_writes_of_each_namespace() {
+    tools::require("chromium");
+    let cluster = Cluster::start().await;
+    let (cache_api, credential) = (Port::reserve(), "the-credential-of-the-cache-api");
+    let section = format!(
+        "\n[cache_api]\nlisten = \"{}\"\ntoken_file = \"{}\"\n",
+        cache_api.address(),
+        cluster.write("cache-token", credential).display(),
+    );
+    let node = cluster.node("a").sections(&section).start().await;
+
+    for key in 0..17 {
+        let write = http().put(cache_api.url(&format!("/v1/cache/imports/{key}")));
+        send(write.bearer_auth(credential).json(&key))
+            .await
+            .expect(204, "a write");
+    }
+    // The cells of the row: the name, both rates, the writes and the refusals.
+    check_overview(&node, None, &[&["imports ", "0.0", "0.0", "17", "0"].concat()]).await;
 }
 
 const ROUTES: &str = r#"

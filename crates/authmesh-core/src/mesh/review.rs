@@ -49,13 +49,23 @@ fn find_problems(shared: &VerifierState, review: &mut Review<'_>) -> Coherence {
         rechecker.find_problems(review);
     }
 
-    for namespace in node.counters.namespaces.stats(review.now.boot) {
-        if namespace.failing {
-            let cause = "all recent loads have returned an error or timed out";
-            review.raise(kinds::CACHE_SOURCE_FAILING, Some(&namespace.name), cause);
-        }
-    }
+    find_cache_problems(shared, review);
     coherence
+}
+
+fn find_cache_problems(shared: &VerifierState, review: &mut Review<'_>) {
+    let now = review.now.boot;
+    let counters = &shared.node.counters.namespaces;
+    let namespaces = counters.stats(now);
+    for namespace in namespaces.iter().filter(|namespace| namespace.failing) {
+        let cause = "all recent loads have returned an error or timed out";
+        review.raise(kinds::CACHE_SOURCE_FAILING, Some(&namespace.name), cause);
+    }
+
+    if let Some(name) = counters.recent_refusals.most_refused(now, &namespaces) {
+        let cause = "writes got `busy` within the last minute, and most of them were to this namespace";
+        review.raise(kinds::CACHE_WRITES_REFUSED, Some(name), cause);
+    }
 }
 
 fn find_future_token(review: &mut Review<'_>, issuer: &str, highest_iat: Unix, now: Unix) {

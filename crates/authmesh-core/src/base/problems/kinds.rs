@@ -459,6 +459,15 @@ problem_kinds! {
         remedy: "Check the source that the loader reads. Cached values are served for the namespace's `stale_for`.",
         recovery: "the loads of the cache namespace no longer fail",
     }
+    CACHE_WRITES_REFUSED {
+        name: "cache_writes_refused",
+        severity: Warning,
+        log: (WARN, "authmesh::cache", namespace),
+        summary: "this node refuses cache writes, because it gets more than it can do",
+        remedy: "Slow down the client that writes to this namespace, and repeat the refused writes. A refused \
+            invalidation leaves the old value in the cache.",
+        recovery: "the cache namespace no longer has the most refused writes, or no write was refused for a minute",
+    }
     DATABASE_FAILING {
         name: "database_failing",
         severity: Degraded,

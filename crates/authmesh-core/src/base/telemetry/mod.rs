@@ -6,6 +6,7 @@
 mod catalog;
 mod latency;
 mod namespaces;
+mod refusals;
 mod rollouts;
 mod spans;
 mod timings;

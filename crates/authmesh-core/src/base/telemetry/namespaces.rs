@@ -8,6 +8,7 @@ use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+use super::refusals::RecentRefusals;
 use super::{Counter, Counts, HotCounter};
 use crate::base::error::CacheError;
 use crate::base::limits;
@@ -151,6 +152,7 @@ pub(crate) struct Namespaces {
     by_name: Mutex<BTreeMap<String, Arc<NamespaceCounters>>>,
     /// For authmesh's own namespaces. They count only in the totals, because an unknown token fails a load there.
     pub(crate) internal: Arc<NamespaceCounters>,
+    pub(crate) recent_refusals: RecentRefusals,
 }
 
 impl Namespaces {

@@ -29,6 +29,7 @@ pub(super) struct Conditions {
     pub(super) is_key_store_down: bool,
     pub(super) is_flooded_with_revocations: bool,
     pub(super) is_flooded_with_tags: bool,
+    pub(super) is_flooded_with_writes: bool,
     pub(super) has_config_changed: bool,
     pub(super) days_until_expiry: Option<i64>,
     pub(super) is_output_broken: bool,

@@ -67,6 +67,7 @@ const CASES: &[Case] = &[
     ("certificate_expiring", "expires at", Traffic::None, |c| c.days_until_expiry = Some(13)),
     ("certificate_invalid", "expired at", Traffic::NoneSinceStart, |c| c.days_until_expiry = Some(-1)),
     ("cache_source_failing", "recent loads", Traffic::CacheReads, |c| c.is_cache_source_down = true),
+    ("cache_writes_refused", "got `busy`", Traffic::CacheReads, |c| c.is_flooded_with_writes = true),
     ("database_failing", "no route", Traffic::ApiKeys, |c| c.is_database_down = true),
     ("restart_needed", "server.drain", Traffic::None, |c| c.has_config_changed = true),
     ("audit_file_failing", "no space", Traffic::Lines, |c| c.is_output_broken = true),

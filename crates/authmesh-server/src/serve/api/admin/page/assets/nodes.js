@@ -2,7 +2,10 @@
 import { api, repeat } from "./api.js";
 import { confirm, duration, filterForm, h, note, number, numberCell, rate, share, table } from "./dom.js";
 
-const MAX_ROWS = 100;
+export const MAX_ROWS = 100;
+const MAX_TROUBLED_NODES = 5;
+/** Nodes renew their registration every 10 s. */
+const SILENT_SECONDS = 15;
 const COLUMNS = ["Name", "State", "Checks/s", "L1 hit rate", "Last synced", "Version", "Address", ""];
 const FORGET_WARNING =
   "Forget a node only if it was shut down permanently. " +
@@ -34,13 +37,26 @@ function metrics({ figures: stats }) {
   return [rate(stats.answers_per_minute / 60), hitRate, `${(stats.proof_age_ms / 1000).toFixed(1)} s ago`];
 }
 
-/** The overview's card about other nodes that are not live. Empty if there are none. */
-export function renderTroubledNodes({ members }) {
-  const troubled = members.filter((node) => !node.this && node.state !== "live");
+/** Whether a node has missed a renewal of its registration. A live node counts too, because it may soon be removed. */
+const isSilent = (node) => node.state === "gone" || node.age_seconds >= SILENT_SECONDS;
+
+/**
+ * The other nodes that need attention. Without gossip, the cluster removes a silent node within a minute, so those of
+ * the `earlier` result stay until a node of their name is back.
+ */
+export function findTroubledNodes({ members }, earlier) {
+  const troubled = members.filter((node) => !node.this && (node.state !== "live" || isSilent(node)));
+  const removed = earlier.filter((node) => isSilent(node) && !members.some((member) => member.node === node.node));
+  return [...troubled, ...removed.map((node) => ({ ...node, isRemoved: true }))].slice(0, MAX_TROUBLED_NODES);
+}
+
+/** The card of the overview. Empty if no node needs attention. */
+export function renderTroubledNodes(troubled) {
   if (troubled.length === 0) return [];
   const lines = troubled.map((node) => {
-    const [, state, explanation] = nodeState(node);
-    return h("p", {}, h("b", {}, node.node), ` is ${state}${explanation ? ` (${explanation})` : ""}.`);
+    const [, state, explanation] = nodeState(node.state === "live" ? { ...node, state: "gone" } : node);
+    const detail = node.isRemoved ? "no longer a member" : explanation;
+    return h("p", {}, h("b", {}, node.node), ` is ${state}${detail ? ` (${detail})` : ""}.`);
   });
   const link = note("For all nodes, see ", h("a", { href: "#nodes" }, "Nodes"), ".");
   return [h("div", { class: "state warn" }, h("strong", {}, "Other nodes need attention."), lines, link)];

@@ -2,12 +2,12 @@
 import { api, repeat } from "./api.js";
 import { bytes, chart, count, duration, h, micros, note, number, numberCell, rate, share, table } from "./dom.js";
 import { clientName, topClientSummary } from "./misses.js";
-import { renderTroubledNodes } from "./nodes.js";
+import { busiestNamespaces, renderWrites } from "./namespaces.js";
+import { MAX_ROWS, findTroubledNodes, renderTroubledNodes } from "./nodes.js";
 import { renderHealth } from "./problems.js";
 import { renderTopServices } from "./services.js";
 
 const MAX_SAMPLES = 360;
-const MAX_TROUBLED_NODES = 5;
 
 const acceptedCount = (sample) => sample.hits + sample.verified + sample.l2 + sample.stale;
 const checkCount = (sample) => acceptedCount(sample) + sample.refused + sample.could_not_answer;
@@ -130,7 +130,7 @@ function describeRedisTime({ redis }, { redis_round_trip_ms: time }) {
 
 export default function overview({ container, heading, may, read }) {
   const [health, figures, causes] = [h("div", {}), h("div", {}), h("div", { class: "halves" })];
-  const [services, troubledNodes] = [h("div", {}), h("div", {})];
+  const [services, troubledNodes, writes] = [h("div", {}), h("div", {}), h("div", { class: "writes" })];
   // Screen readers announce only this, because the ages in the list change all the time.
   const announcement = h("p", { class: "hidden-visually", "aria-live": "polite" });
   const nodeCount = h("a", { href: "#nodes" });
@@ -143,12 +143,25 @@ export default function overview({ container, heading, may, read }) {
   if (may("revoke"))
     heading.append(h("button", { type: "button", class: "primary", onclick: openForm }, "Sign a user out"));
   container.append(announcement, health, troubledNodes, figures, services, causes);
-  let samples = [];
+  let [samples, troubled] = [[], []];
   // Without Redis and gossip, the node has no list of members. Its list of problems then says why.
-  const stopMemberPolling = repeat(15, async () => {
-    const nodes = await api(`members?limit=${MAX_TROUBLED_NODES}`).catch(() => null);
+  const stopMemberPolling = repeat(5, async () => {
+    const nodes = await api(`members?limit=${MAX_ROWS}`).catch(() => null);
     nodeCount.textContent = nodes?.total > 1 ? `${number(nodes.live)} of ${number(nodes.total)} nodes live` : "";
-    troubledNodes.replaceChildren(...(nodes ? renderTroubledNodes(nodes) : []));
+    troubled = nodes ? findTroubledNodes(nodes, troubled) : [];
+    troubledNodes.replaceChildren(...renderTroubledNodes(troubled));
+  });
+  let lastReading = null;
+  // Nodes share these counters every 10 s, so another interval would make the rates jump.
+  const stopWritePolling = repeat(10, async () => {
+    const report = await api("namespaces").catch(() => null);
+    if (!report) return;
+    const reading = { ...report, at: performance.now() / 1000 };
+    const busiest = busiestNamespaces(reading, lastReading);
+    lastReading = reading;
+    writes.replaceChildren(...renderWrites(busiest));
+    if (busiest.some(({ refusalRate }) => refusalRate > 0)) figures.before(writes);
+    else figures.after(writes);
   });
   const stopPolling = repeat(3, () =>
     read(async () => {
@@ -166,6 +179,7 @@ export default function overview({ container, heading, may, read }) {
   );
   return () => {
     stopMemberPolling();
+    stopWritePolling();
     stopPolling();
   };
 }
