@@ -151,7 +151,11 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
             Ok(response) => response.as_ref().err().cloned(),
             Err(_) => Some(PortError::Unknown(format!("no response within {EXCHANGE_TIMEOUT:?}"))),
         };
-        node.sync_watch.record_tcp_result(&to.origin, error);
+        let failure = error.map(|error| (node.monotonic_now(), error));
+        node.sync_watch.record_tcp_result(&to.origin, failure);
+    } else {
+        let has_failed = !matches!(result, Ok(Ok(_)));
+        node.sync_watch.record_poll_result(&to.origin, has_failed);
     }
 
     let (response, error) = split_result(result);

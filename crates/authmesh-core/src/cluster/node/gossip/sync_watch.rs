@@ -1,7 +1,7 @@
 //! Finds the members that SWIM reaches, but with which this node does not catch up.
 //!
 //! A lease through gossip needs recent evidence of every member. While Redis works, nothing else shows that it is
-//! missing.
+//! missing. Old evidence alone is no problem: a busy node that polls slowly puts off its pulls until it needs them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,14 +24,21 @@ pub(in crate::cluster::node) struct SyncWatch(Mutex<BTreeMap<Origin, ReachableMe
 #[derive(Debug)]
 struct ReachableMember {
     reachable_since: Moment,
-    /// `None` if the last request over TCP has succeeded, or there was none.
-    tcp_error: Option<PortError>,
+    /// When and why the last request over TCP failed. `None` if it succeeded, or there was none.
+    tcp_failure: Option<(Moment, PortError)>,
+    has_last_poll_failed: bool,
 }
 
 impl SyncWatch {
-    pub(super) fn record_tcp_result(&self, member: &Origin, error: Option<PortError>) {
+    pub(super) fn record_tcp_result(&self, member: &Origin, failure: Option<(Moment, PortError)>) {
         if let Some(member) = self.0.lock().get_mut(member) {
-            member.tcp_error = error;
+            member.tcp_failure = failure;
+        }
+    }
+
+    pub(super) fn record_poll_result(&self, member: &Origin, has_failed: bool) {
+        if let Some(member) = self.0.lock().get_mut(member) {
+            member.has_last_poll_failed = has_failed;
         }
     }
 
@@ -47,11 +54,15 @@ impl SyncWatch {
         for (info, _, evidence_at) in reachable {
             let member = earlier.remove(&info.origin).unwrap_or(ReachableMember {
                 reachable_since: now,
-                tcp_error: None,
+                tcp_failure: None,
+                has_last_poll_failed: false,
             });
-            let age = now.since(member.reachable_since.max(evidence_at.unwrap_or_default()));
-            if age > max_age && !gossip.forgotten() {
-                review.raise(kinds::GOSSIP_SYNC_FAILING, Some(&info.name), &member.cause(&info));
+            let synced_at = member.reachable_since.max(evidence_at.unwrap_or_default());
+            if now.since(synced_at) > max_age
+                && !gossip.forgotten()
+                && let Some(cause) = member.failure_since(synced_at, &info)
+            {
+                review.raise(kinds::GOSSIP_SYNC_FAILING, Some(&info.name), &cause);
             }
             watched.insert(info.origin, member);
         }
@@ -59,14 +70,16 @@ impl SyncWatch {
 }
 
 impl ReachableMember {
-    fn cause(&self, info: &MemberInfo) -> String {
-        let symptom = match &self.tcp_error {
-            Some(PortError::Unknown(error)) => {
+    fn failure_since(&self, synced_at: Moment, info: &MemberInfo) -> Option<String> {
+        let tcp_failure = self.tcp_failure.as_ref().filter(|(at, _)| *at > synced_at);
+        let symptom = match tcp_failure {
+            Some((_, PortError::Unknown(error))) => {
                 format!("its TCP connections open and get no valid response, as if a proxy held them up ({error})")
             }
-            Some(error) => format!("TCP connections to it fail ({error})"),
-            None => "this node's polls of it do not complete".to_owned(),
+            Some((_, error)) => format!("TCP connections to it fail ({error})"),
+            None if self.has_last_poll_failed => "this node's polls of it do not complete".to_owned(),
+            None => return None,
         };
-        format!("{} responds to UDP, but {symptom}", info.address)
+        Some(format!("{} responds to UDP, but {symptom}", info.address))
     }
 }
