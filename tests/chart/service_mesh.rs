@@ -4,7 +4,7 @@ use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::eventually;
 use authmesh_test_support::gateway::Gateway;
-use authmesh_test_support::ports::Port;
+use authmesh_test_support::gossip_proxy::GossipProxy;
 use serde_json::{Value, json};
 
 use super::cases::{NAME, rendered};
@@ -15,7 +15,6 @@ const OUTAGE_SECONDS: u64 = 8;
 struct Pod {
     node: Authmesh,
     _sidecar: Gateway,
-    _gossip: Port,
 }
 
 fn gossip_service_port() -> Value {
@@ -24,16 +23,17 @@ fn gossip_service_port() -> Value {
     ports.find(|port| port["protocol"] != "UDP").unwrap().clone()
 }
 
-async fn start_pods(cluster: &Cluster, service_port: &Value) -> [Pod; 3] {
+async fn start_pods(cluster: &Cluster, network: &GossipProxy, service_port: &Value) -> [Pod; 3] {
     let start = async |name| {
-        let gossip = Port::reserve();
-        let sidecar = Gateway::sidecar(service_port, gossip.address()).await;
-        let (bind, advertise) = (gossip.address(), sidecar.address());
+        let addresses = network.join();
+        let sidecar = Gateway::sidecar(service_port, addresses.bind).await;
+        network.redirect_streams(addresses, sidecar.address());
+
+        let (bind, advertise) = (addresses.bind, addresses.advertise);
         let section = format!("\n[gossip]\nbind = \"{bind}\"\nadvertise = \"{advertise}\"\n");
         Pod {
             node: cluster.node(name).sections(&section).start().await,
             _sidecar: sidecar,
-            _gossip: gossip,
         }
     };
     tokio::join!(start("a"), start("b"), start("c")).into()
@@ -42,7 +42,8 @@ async fn start_pods(cluster: &Cluster, service_port: &Value) -> [Pod; 3] {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_behind_sidecars_stay_coherent_when_redis_stops() {
     let mut cluster = Cluster::start().await;
-    let pods = start_pods(&cluster, &gossip_service_port()).await;
+    let network = GossipProxy::new(1);
+    let pods = start_pods(&cluster, &network, &gossip_service_port()).await;
     let token = cluster.idp.token("alice");
     for Pod { node, .. } in &pods {
         eventually("the node has a lease through gossip", async || {
@@ -74,7 +75,8 @@ async fn nodes_behind_sidecars_stay_coherent_when_redis_stops() {
 async fn status_and_doctor_name_a_sidecar_that_holds_up_gossip() {
     let undeclared = json!({"name": "gossip"});
     let cluster = Cluster::start().await;
-    let pods = start_pods(&cluster, &undeclared).await;
+    let network = GossipProxy::new(1);
+    let pods = start_pods(&cluster, &network, &undeclared).await;
     let node = &pods[0].node;
 
     eventually("the node lists the problem", async || {

@@ -51,27 +51,21 @@ fn cluster(name: &str, socket: SocketAddr) -> Value {
 }
 
 /// Istio's sidecar for one port of a pod. It detects the protocol unless the Service's port declares plain TCP.
-///
-/// A real sidecar gets no datagrams. This one forwards them, because it has taken the pod's place at `listen`.
 pub(crate) fn sidecar_config(service_port: &Value, listen: SocketAddr, pod: SocketAddr) -> Value {
     let extension = |name: &str, mut config: Value| {
         config["@type"] = json!(format!("{TYPE_URL_PREFIX}.filters.{name}"));
         json!({"name": name, "typed_config": config})
     };
     let to_pod = json!({"stat_prefix": "inbound", "cluster": "pod"});
+    let proxy = extension("network.tcp_proxy.v3.TcpProxy", to_pod);
 
-    let proxy = extension("network.tcp_proxy.v3.TcpProxy", to_pod.clone());
     let mut tcp = json!({"name": "tcp", "address": address(listen), "filter_chains": [{"filters": [proxy]}]});
     let name_prefix = service_port["name"].as_str().and_then(|name| name.split('-').next());
     if service_port["appProtocol"].as_str().or(name_prefix) != Some("tcp") {
         tcp["listener_filters"] = json!([extension("listener.http_inspector.v3.HttpInspector", json!({}))]);
         tcp["listener_filters_timeout"] = json!("0s");
     }
-
-    let proxy = extension("udp.udp_proxy.v3.UdpProxyConfig", to_pod);
-    let mut udp = json!({"name": "udp", "address": address(listen), "listener_filters": [proxy]});
-    udp["address"]["socket_address"]["protocol"] = json!("UDP");
-    json!({"static_resources": {"listeners": [tcp, udp], "clusters": [cluster("pod", pod)]}})
+    json!({"static_resources": {"listeners": [tcp], "clusters": [cluster("pod", pod)]}})
 }
 
 impl Setup {

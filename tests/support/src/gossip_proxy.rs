@@ -88,6 +88,8 @@ struct ProxyState {
     /// The nodes, with sockets that send from their advertised addresses.
     nodes: Vec<(ProxiedNode, UdpSocket)>,
     links: BTreeMap<LinkId, LinkState>,
+    /// The programs that get the TCP streams in place of a node, by the node's bound address.
+    sidecars: BTreeMap<SocketAddr, SocketAddr>,
 }
 
 #[derive(Debug)]
@@ -125,6 +127,7 @@ impl GossipProxy {
                 seed,
                 nodes: Vec::new(),
                 links: BTreeMap::new(),
+                sidecars: BTreeMap::new(),
             })),
             runtime: Some(runtime.expect("a runtime for the proxy")),
             _claim: claim,
@@ -154,6 +157,11 @@ impl GossipProxy {
         runtime.spawn(forward_datagrams(Arc::clone(&self.state), index, udp));
         runtime.spawn(forward_streams(Arc::clone(&self.state), bind, tcp));
         node
+    }
+
+    /// Sends the TCP streams for a node to `sidecar`, as a service mesh does. Datagrams still go to the node.
+    pub fn redirect_streams(&self, node: ProxiedNode, sidecar: SocketAddr) {
+        self.state.lock().sidecars.insert(node.bind, sidecar);
     }
 
     /// All links between the nodes that have joined so far.
@@ -368,7 +376,8 @@ async fn forward_streams(shared: SharedState, bind: SocketAddr, listener: tokio:
             .nodes
             .iter()
             .find_map(|(node, _)| (node.bind.ip() == source.ip()).then_some(node.advertise.ip()));
-        tokio::spawn(forward_stream(client, from, bind));
+        let to = shared.lock().sidecars.get(&bind).copied().unwrap_or(bind);
+        tokio::spawn(forward_stream(client, from, to));
     }
 }
 
