@@ -132,3 +132,20 @@ async fn a_node_without_redis_has_no_one_to_share_with() {
     let outcome = insert_with_outcome(&cache, b"key", value("new").lifetime(MS)).await;
     assert_eq!(outcome, Ok(InsertOutcome::Stored));
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_insert_whose_lock_has_expired_has_lost_to_no_one() {
+    let (_testbed, [a, b]) = pair(Transport::Redis).await;
+    let slow_response = a.wire.faults().on(Op::Lease).once().hang_response();
+    let mut put = std::pin::pin!(a.put(KEY, "new"));
+    tokio::select! {
+        _ = &mut put => panic!("the insert has not asked for its lock"),
+        () = slow_response.wait_for_held(1) => {}
+    }
+
+    // The task gets no CPU time, and then finds the response before its timeout.
+    slow_response.lift();
+    pass(2 * SECOND).await;
+    assert_eq!(put.await, InsertOutcome::Failed);
+    assert_eq!(b.get(KEY).await, None);
+}

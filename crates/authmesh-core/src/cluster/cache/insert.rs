@@ -1,5 +1,8 @@
 //! Replaces a key's value on every node, and finds out whether the other nodes have got the new one.
 
+use std::time::Duration;
+
+use authmesh_proto::fill::FillConfig;
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
@@ -10,6 +13,8 @@ use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::{CacheError, RevokeError};
 use crate::cluster::node::{COMMIT_WAIT, CatchUp};
 use crate::ports::LeaseOutcome;
+
+const LOCK_TTL: Duration = FillConfig::DEFAULT.lock_ttl;
 
 /// What became of an inserted value. The old value is invalidated in every case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +100,8 @@ impl CacheState {
         let nonce = Nonce(self.node.random());
         let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
         let guard = LockGuard::new(&self.node, name, nonce);
+        let lock_expiry = Instant::now() + LOCK_TTL;
+
         let written = match self.acquire_lock(&name, nonce, None).await {
             // This node got the lock. The value records log positions, which are only comparable within one epoch. It
             // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
@@ -102,8 +109,9 @@ impl CacheState {
                 let record = self.seal_loaded(&name, (epoch, l2_generation), captured, value);
                 match self.store(name, nonce, record, value.lifespan.usable_for).await {
                     Some(true) => L2Write::Stored,
-                    Some(false) => L2Write::Taken,
-                    None => L2Write::Failed,
+                    // On a node without CPU time, the lock can expire although no other writer exists.
+                    Some(false) if Instant::now() < lock_expiry => L2Write::Taken,
+                    Some(false) | None => L2Write::Failed,
                 }
             }
             // L2 is in another epoch than this node. Fills must not wait for the lock.
