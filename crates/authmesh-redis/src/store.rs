@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
+use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};
 use redis::Value;
 
@@ -52,6 +53,31 @@ impl Store for RedisAdapter {
             }
             let reply = self.values().invoke(entry_slot(&name), &lock).await?;
             parse_lock(reply).ok_or_else(|| unreadable(self.link().peer()))
+        })
+    }
+
+    fn store_or_lease(
+        &self,
+        name: EntryName,
+        head: Head,
+        value: Vec<u8>,
+        ttl: Duration,
+        nonce: Nonce,
+        lock_ttl: Duration,
+    ) -> BoxFuture<'_, Result<Option<LeaseOutcome>, PortError>> {
+        Box::pin(async move {
+            check_length(&value)?;
+            let replaced_value = "";
+            let lock = self.entry_call(&self.scripts().lock, &name);
+            let lock = lock.arg(nonce.as_bytes()).number(millis(lock_ttl)).arg(replaced_value);
+            let call = lock.arg(place_and_position(&head)).arg(value).number(millis(ttl));
+
+            match self.values().invoke(entry_slot(&name), &call).await? {
+                Value::Array(parts) if matches!(&parts[..], [Value::BulkString(status)] if status == b"S") => Ok(None),
+                reply => parse_lock(reply)
+                    .map(Some)
+                    .ok_or_else(|| unreadable(self.link().peer())),
+            }
         })
     }
 
@@ -250,6 +276,19 @@ fn is_locked(read: &StoreRead, nonce: Nonce) -> bool {
     Stored::decode(value).is_ok_and(|stored| {
         (stored.epoch, stored.generation) == (head.epoch(), head.generation) && stored.content == Content::Lock(nonce)
     })
+}
+
+/// As in the header of a log entry.
+fn place_and_position(head: &Head) -> Vec<u8> {
+    let Position { id, nonce } = head.position;
+    [
+        &head.epoch().as_bytes()[..],
+        &head.generation.to_be_bytes(),
+        &id.millis.to_be_bytes(),
+        &id.sequence.to_be_bytes(),
+        nonce.as_bytes(),
+    ]
+    .concat()
 }
 
 fn parse_read(channel: ChannelId, replies: Vec<Value>) -> Option<StoreRead> {

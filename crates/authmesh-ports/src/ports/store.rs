@@ -41,6 +41,27 @@ pub trait Store: fmt::Debug + Send + Sync {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>>;
 
+    /// Saves the second round trip of [`Store::lease`] and [`Store::store`]. If the lock is free, and `head` is still
+    /// the head of the name's log, this may store the value for `ttl`, and then returns `None`. Otherwise it acts as
+    /// [`Store::lease`], which the default always does.
+    ///
+    /// Every invalidation changes the head, so a late call cannot bring back a deleted value.
+    ///
+    /// # Errors
+    /// When the call failed, or the store is full; the lock may have been taken, or the value stored.
+    fn store_or_lease(
+        &self,
+        name: EntryName,
+        head: Head,
+        value: Vec<u8>,
+        ttl: Duration,
+        nonce: Nonce,
+        lock_ttl: Duration,
+    ) -> BoxFuture<'_, Result<Option<LeaseOutcome>, PortError>> {
+        let _ = (head, value, ttl);
+        Box::pin(async move { self.lease(name, nonce, None, lock_ttl).await.map(Some) })
+    }
+
     /// Extends the caller's lock to `ttl` from now. Returns `false` if the lock was invalidated or has expired.
     ///
     /// # Errors

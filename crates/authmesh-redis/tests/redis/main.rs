@@ -12,6 +12,7 @@ mod faults;
 mod fixture;
 mod hosted;
 mod hostile;
+mod inserts;
 mod long_logs;
 mod max_clients;
 mod model;

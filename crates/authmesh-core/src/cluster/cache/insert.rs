@@ -1,9 +1,10 @@
 //! Replaces a key's value on every node, and finds out whether the other nodes have got the new one.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use authmesh_proto::fill::FillConfig;
-use authmesh_proto::ident::{EntryName, Nonce};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
 use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -56,6 +57,12 @@ enum L2Write {
     Failed,
 }
 
+impl FillCapture {
+    fn epoch_of(&self, channel: ChannelId) -> Option<Epoch> {
+        self.applied[channel.index()].map(|(epoch, _)| epoch)
+    }
+}
+
 impl CacheState {
     async fn insert(&self, name: EntryName, value: &PreparedValue) -> Result<InsertOutcome, RevokeError> {
         let node = &self.node;
@@ -98,11 +105,15 @@ impl CacheState {
 
     async fn write_to_l2(&self, name: EntryName, captured: &FillCapture, value: &PreparedValue) -> L2Write {
         let nonce = Nonce(self.node.random());
-        let applied_epoch = captured.applied[name.slot().channel.index()].map(|(epoch, _)| epoch);
+        let applied_epoch = captured.epoch_of(name.slot().channel);
         let guard = LockGuard::new(&self.node, name, nonce);
         let lock_expiry = Instant::now() + LOCK_TTL;
 
-        let written = match self.acquire_lock(&name, nonce, None).await {
+        let ControlFlow::Continue(lock) = self.store_or_lock(name, nonce, captured, value).await else {
+            guard.dismiss();
+            return L2Write::Stored;
+        };
+        let written = match lock {
             // This node got the lock. The value records log positions, which are only comparable within one epoch. It
             // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
             Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
@@ -125,5 +136,34 @@ impl CacheState {
         };
         guard.dismiss();
         written
+    }
+
+    /// Breaks if the value is stored already, which needs a log without entries that this node has not read.
+    async fn store_or_lock(
+        &self,
+        name: EntryName,
+        nonce: Nonce,
+        captured: &FillCapture,
+        value: &PreparedValue,
+    ) -> ControlFlow<(), Option<LeaseOutcome>> {
+        let node = &self.node;
+        let channel = name.slot().channel;
+        let head = node.machine().log_reader().watermark(channel);
+        // The record's positions must be of this head's epoch.
+        let head = head.filter(|head| self.namespace.l2 && captured.epoch_of(channel) == Some(head.epoch()));
+        let record = head.and_then(|head| self.seal_loaded(&name, head.place(), captured, value));
+        let Some((head, record)) = head.zip(record) else {
+            return ControlFlow::Continue(self.acquire_lock(&name, nonce, None).await);
+        };
+
+        let ttl = value.lifespan.usable_for;
+        let call = node
+            .ports
+            .store
+            .store_or_lease(name, head, record, ttl, nonce, LOCK_TTL);
+        match node.call_l2_if_responsive("lease", name, call).await {
+            Some(None) => ControlFlow::Break(()),
+            lock => ControlFlow::Continue(lock.flatten()),
+        }
     }
 }
