@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
 use authmesh_core::proto::ident::{EntryName, Nonce};
+use authmesh_core::proto::log::Head;
 
 use crate::faults::{Call, Faulty};
 
@@ -29,6 +30,19 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         };
         let forward = move || self.inner.lease(name, nonce, replaced_value.clone(), ttl);
         Box::pin(self.faults.request(call, forward))
+    }
+
+    /// Always takes the lock, so that a fault can strike between the lock and the store.
+    fn store_or_lease(
+        &self,
+        name: EntryName,
+        _: Head,
+        _: Vec<u8>,
+        _: Duration,
+        nonce: Nonce,
+        lock_ttl: Duration,
+    ) -> BoxFuture<'_, Result<Option<LeaseOutcome>, PortError>> {
+        Box::pin(async move { self.lease(name, nonce, None, lock_ttl).await.map(Some) })
     }
 
     fn renew(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> BoxFuture<'_, Result<bool, PortError>> {
