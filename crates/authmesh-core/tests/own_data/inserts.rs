@@ -149,3 +149,23 @@ async fn an_insert_whose_lock_has_expired_has_lost_to_no_one() {
     assert_eq!(put.await, InsertOutcome::Failed);
     assert_eq!(b.get(KEY).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_timeout_of_a_shard_fails_no_insert_on_another_shard() {
+    // The insert begins just before and just after the timeout.
+    for start in [200 * MS, 251 * MS] {
+        let (_testbed, [a, _b]) = pair(Transport::RedisAndGossip).await;
+        a.wire.faults().on(Op::Heads).fail();
+        hang_shard(&a);
+        for op in [Op::Commit, Op::ReadValue] {
+            a.wire.faults().on(op).delay(100 * MS);
+        }
+
+        let insert = async {
+            pass(start).await;
+            a.put(&key_on_healthy_shard(), "new").await
+        };
+        let (_, outcome) = tokio::join!(a.get(KEY), insert);
+        assert_eq!(outcome, InsertOutcome::Stored, "{start:?}");
+    }
+}

@@ -1,10 +1,9 @@
 //! Replaces a key's value on every node, and finds out whether the other nodes have got the new one.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use authmesh_proto::fill::FillConfig;
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce};
 use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -13,7 +12,7 @@ use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::{CacheError, RevokeError};
 use crate::cluster::node::{COMMIT_WAIT, CatchUp};
-use crate::ports::LeaseOutcome;
+use crate::ports::{BoxFuture, LeaseOutcome, PortError};
 
 const LOCK_TTL: Duration = FillConfig::DEFAULT.lock_ttl;
 
@@ -58,8 +57,8 @@ enum L2Write {
 }
 
 impl FillCapture {
-    fn epoch_of(&self, channel: ChannelId) -> Option<Epoch> {
-        self.applied[channel.index()].map(|(epoch, _)| epoch)
+    fn epoch_of(&self, name: &EntryName) -> Option<Epoch> {
+        self.applied[name.slot().channel.index()].map(|(epoch, _)| epoch)
     }
 }
 
@@ -71,7 +70,7 @@ impl CacheState {
         let is_caught_up = CatchUp::begin(node).await_positions(&name, &value.tags).await;
 
         let captured = self.capture();
-        let written = self.write_to_l2(name, &captured, value).await;
+        let written = self.write_to_l2(name, &captured, value, is_in_log).await;
         // Before the invalidation is in the log, L2 may still have the old value or the lock of its load.
         if written == L2Write::OnHold || (written == L2Write::Taken && is_in_log) {
             return Ok(InsertOutcome::Superseded);
@@ -103,20 +102,34 @@ impl CacheState {
         Ok(invalidation.is_in_log())
     }
 
-    async fn write_to_l2(&self, name: EntryName, captured: &FillCapture, value: &PreparedValue) -> L2Write {
-        let nonce = Nonce(self.node.random());
-        let applied_epoch = captured.epoch_of(name.slot().channel);
-        let guard = LockGuard::new(&self.node, name, nonce);
-        let lock_expiry = Instant::now() + LOCK_TTL;
+    async fn write_to_l2(
+        &self,
+        name: EntryName,
+        captured: &FillCapture,
+        value: &PreparedValue,
+        is_in_log: bool,
+    ) -> L2Write {
+        let node = &self.node;
+        if !self.namespace.l2 {
+            return L2Write::Failed;
+        }
 
-        let ControlFlow::Continue(lock) = self.store_or_lock(name, nonce, captured, value).await else {
-            guard.dismiss();
-            return L2Write::Stored;
+        let nonce = Nonce(node.random());
+        let guard = LockGuard::new(node, name, nonce);
+        let lock_expiry = Instant::now() + LOCK_TTL;
+        let request = self.store_or_lock(name, nonce, captured, value);
+        // The commit has shown that this shard responds, whichever call has timed out meanwhile.
+        let response = if is_in_log {
+            node.call_l2("lease", name, request).await
+        } else {
+            node.call_l2_if_responsive("lease", name, request).await
         };
-        let written = match lock {
-            // This node got the lock. The value records log positions, which are only comparable within one epoch. It
-            // is also bound to the L2 generation, whose change outdates all L2 values of the channel.
-            Some(LeaseOutcome::Taken(epoch, l2_generation)) if applied_epoch == Some(epoch) => {
+
+        let written = match response {
+            Some(None) => L2Write::Stored,
+            // The value records log positions, which are only comparable within one epoch. It is also bound to the L2
+            // generation, whose change outdates all L2 values of the channel.
+            Some(Some(LeaseOutcome::Taken(epoch, l2_generation))) if captured.epoch_of(&name) == Some(epoch) => {
                 let record = self.seal_loaded(&name, (epoch, l2_generation), captured, value);
                 match self.store(name, nonce, record, value.lifespan.usable_for).await {
                     Some(true) => L2Write::Stored,
@@ -126,44 +139,36 @@ impl CacheState {
                 }
             }
             // L2 is in another epoch than this node. Fills must not wait for the lock.
-            Some(LeaseOutcome::Taken(..)) => {
-                self.node.release_lock(name, nonce).await;
+            Some(Some(LeaseOutcome::Taken(..))) => {
+                node.release_lock(name, nonce).await;
                 L2Write::Failed
             }
-            Some(LeaseOutcome::Present | LeaseOutcome::Held(_)) => L2Write::Taken,
-            Some(LeaseOutcome::OnHold) => L2Write::OnHold,
-            Some(LeaseOutcome::NO_LOG) | None => L2Write::Failed,
+            Some(Some(LeaseOutcome::Present | LeaseOutcome::Held(_))) => L2Write::Taken,
+            Some(Some(LeaseOutcome::OnHold)) => L2Write::OnHold,
+            Some(Some(LeaseOutcome::NO_LOG)) | None => L2Write::Failed,
         };
         guard.dismiss();
         written
     }
 
-    /// Breaks if the value is stored already, which needs a log without entries that this node has not read.
-    async fn store_or_lock(
+    /// Requests the lock. The result is `None` if L2 has stored the value at once.
+    fn store_or_lock(
         &self,
         name: EntryName,
         nonce: Nonce,
         captured: &FillCapture,
         value: &PreparedValue,
-    ) -> ControlFlow<(), Option<LeaseOutcome>> {
-        let node = &self.node;
-        let channel = name.slot().channel;
-        let head = node.machine().log_reader().watermark(channel);
-        // The record's positions must be of this head's epoch.
-        let head = head.filter(|head| self.namespace.l2 && captured.epoch_of(channel) == Some(head.epoch()));
+    ) -> BoxFuture<'_, Result<Option<LeaseOutcome>, PortError>> {
+        let store = &self.node.ports.store;
+        let head = self.node.machine().log_reader().watermark(name.slot().channel);
+        let head = head.filter(|head| captured.epoch_of(&name) == Some(head.epoch()));
         let record = head.and_then(|head| self.seal_loaded(&name, head.place(), captured, value));
-        let Some((head, record)) = head.zip(record) else {
-            return ControlFlow::Continue(self.acquire_lock(&name, nonce, None).await);
-        };
 
-        let ttl = value.lifespan.usable_for;
-        let call = node
-            .ports
-            .store
-            .store_or_lease(name, head, record, ttl, nonce, LOCK_TTL);
-        match node.call_l2_if_responsive("lease", name, call).await {
-            Some(None) => ControlFlow::Break(()),
-            lock => ControlFlow::Continue(lock.flatten()),
+        match head.zip(record) {
+            Some((head, record)) => {
+                store.store_or_lease(name, head, record, value.lifespan.usable_for, nonce, LOCK_TTL)
+            }
+            None => Box::pin(async move { store.lease(name, nonce, None, LOCK_TTL).await.map(Some) }),
         }
     }
 }

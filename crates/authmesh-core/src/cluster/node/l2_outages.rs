@@ -36,6 +36,8 @@ struct Outage {
     began_at: Instant,
     last_failure_at: Instant,
     has_timeout: bool,
+    /// Only a call in another channel has failed.
+    is_presumed: bool,
 }
 
 impl Outage {
@@ -77,13 +79,27 @@ impl L2Outages {
     /// The probes clear the healthy channels within a round trip.
     pub(super) fn record_call_timeout(&self, channel: ChannelId, sent_at: Instant) {
         let is_first = !self.by_channel.lock().values().any(|outage| outage.has_timeout);
-        for channel in ChannelId::all().filter(|other| is_first || *other == channel) {
-            self.record_timeout(channel, sent_at);
+        self.record_timeout(channel, sent_at);
+        if is_first {
+            self.presume_hang_everywhere(sent_at);
         }
 
         self.request_probes();
         if is_first {
             self.hang_began.notify_one();
+        }
+    }
+
+    fn presume_hang_everywhere(&self, sent_at: Instant) {
+        let presumed = Outage {
+            began_at: sent_at,
+            last_failure_at: Instant::now(),
+            has_timeout: true,
+            is_presumed: true,
+        };
+        let mut by_channel = self.by_channel.lock();
+        for channel in ChannelId::all() {
+            by_channel.entry(channel).or_insert(presumed).has_timeout = true;
         }
     }
 
@@ -102,6 +118,7 @@ impl L2Outages {
             began_at: earlier.map_or(sent_at, |outage| outage.began_at),
             last_failure_at: Instant::now(),
             has_timeout: is_timeout || earlier.is_some_and(|outage| outage.has_timeout),
+            is_presumed: false,
         };
         by_channel.insert(channel, outage);
     }
@@ -111,7 +128,7 @@ impl L2Outages {
     }
 
     pub(super) fn is_failing(&self, channel: ChannelId) -> bool {
-        self.outage(channel).is_some()
+        self.outage(channel).is_some_and(|outage| !outage.is_presumed)
     }
 
     /// Whether a call has timed out, and no later call has succeeded.
@@ -168,7 +185,7 @@ impl Node {
             self.l2_outages.record_timeout(channel, sent_at);
         }
 
-        if self.l2_outages.is_failing(channel) && !self.l2_outages.is_down(channel) {
+        if self.l2_outages.outage(channel).is_some() && !self.l2_outages.is_down(channel) {
             self.l2_outages.request_probe(channel);
         }
     }
