@@ -84,15 +84,14 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
         .method_not_allowed_fallback(|| async {
             Problem::new(problem::METHOD_NOT_ALLOWED, "this method is not allowed for this path")
         })
-        .layer(middleware::from_fn(|request, next| traced("cache", request, next)))
         .layer(middleware::from_fn_with_state(Arc::clone(&app), guard))
         .with_state(app)
 }
 
-/// Checks the credential, limits the time, and forbids caching.
+/// Checks the credential, traces the request, limits its time, and forbids caching. Each further layer costs CPU time.
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
     if bearer(request.headers()).is_some_and(|credential| app.credential.matches(credential)) {
-        let response = tokio::time::timeout(app.limits.request_timeout, next.run(request)).await;
+        let response = tokio::time::timeout(app.limits.request_timeout, traced("cache", request, next)).await;
         return no_store(
             response.unwrap_or_else(|_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response()),
         );

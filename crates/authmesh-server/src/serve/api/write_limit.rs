@@ -16,7 +16,7 @@ use crate::serve::base::task;
 
 /// Few, because every node of the cluster has to apply each write.
 pub(crate) const MAX_SLOTS: usize = 8;
-/// A node that needs longer to handle its ready events halves its slots. Otherwise it adds one.
+/// A node that needs longer to handle its ready events has no spare time, and halves its slots.
 const MAX_LAG: Duration = Duration::from_millis(20);
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
 /// Bounds the memory of waiting requests.
@@ -33,7 +33,9 @@ pub(crate) struct WriteLimit {
 struct State {
     /// How often all slots were reclaimed.
     round: u64,
+    /// Exceeds `wanted_slots` until enough writes have ended.
     slots: usize,
+    wanted_slots: usize,
     taken_slots: usize,
     waiting_writes: usize,
     is_reclaiming: bool,
@@ -56,6 +58,7 @@ impl WriteLimit {
             state: Mutex::new(State {
                 round: 0,
                 slots: MAX_SLOTS,
+                wanted_slots: MAX_SLOTS,
                 taken_slots: 0,
                 waiting_writes: 0,
                 is_reclaiming: false,
@@ -104,29 +107,40 @@ impl WriteLimit {
                 state.is_reclaiming = false;
                 return;
             }
-            self.free_slots.add_permits(state.begin_round(lag));
+            if lag > MAX_LAG {
+                state.wanted_slots = state.wanted_slots.div_ceil(2);
+            } else {
+                self.free_slots.add_permits(state.begin_round());
+            }
         }
     }
 }
 
 impl State {
-    /// Reclaims the taken slots. Returns how many slots become free.
-    fn begin_round(&mut self, lag: Duration) -> usize {
-        // These belong to writes that have not run since they got them.
-        let promised_slots = self.slots - std::mem::take(&mut self.taken_slots);
-        let wanted_slots = if lag > MAX_LAG { self.slots / 2 } else { self.slots + 1 };
-
+    /// Reclaims the taken slots, and adds one. Returns how many slots become free.
+    fn begin_round(&mut self) -> usize {
+        // The others belong to writes that have not run since they got them.
+        self.slots -= std::mem::take(&mut self.taken_slots);
         self.round += 1;
-        self.slots = wanted_slots.clamp(1, MAX_SLOTS).max(promised_slots);
-        self.slots - promised_slots
+        self.wanted_slots = (self.wanted_slots + 1).min(MAX_SLOTS);
+
+        let free_slots = self.wanted_slots.saturating_sub(self.slots);
+        self.slots += free_slots;
+        free_slots
     }
 }
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
         let mut state = self.limit.state.lock();
-        if state.round == self.round {
-            state.taken_slots -= 1;
+        if state.round != self.round {
+            return;
+        }
+
+        state.taken_slots -= 1;
+        if state.slots > state.wanted_slots {
+            state.slots -= 1;
+        } else {
             self.limit.free_slots.add_permits(1);
         }
     }

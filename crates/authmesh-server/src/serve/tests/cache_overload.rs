@@ -307,5 +307,30 @@ async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
         }
         starts.push(std::mem::take(&mut *started.lock()));
     }
-    assert_eq!(starts, [8, 4, 2, 1, 1, 2, 3, 4]);
+    assert_eq!(starts, [8, 0, 0, 0, 0, 2, 3, 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_lags_runs_one_write_at_a_time() {
+    let limit = WriteLimit::new(Writer::start().await.mesh);
+    let mut slots = Vec::new();
+    for _ in 0..MAX_SLOTS {
+        slots.push(limit.admit().await.unwrap());
+    }
+
+    let lag = async {
+        for _ in 0..4 {
+            for _ in 0..20 {
+                tokio::task::yield_now().await;
+            }
+            tokio::time::advance(30 * MS).await;
+        }
+        drop(slots);
+    };
+    let (slot, ()) = tokio::join!(limit.admit(), lag);
+    assert!(slot.is_some());
+
+    let began = Instant::now();
+    assert!(limit.admit().await.is_some());
+    assert_ne!(began.elapsed(), Duration::ZERO, "a second slot was free");
 }
