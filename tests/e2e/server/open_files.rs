@@ -117,7 +117,7 @@ async fn a_full_cache_api_closes_further_connections() {
     let request = b"GET / HTTP/1.0\r\n\r\n";
     // Idle connections give up their permits only after 10 s, and the request would then get a response.
     assert!(raw::exchange(port.address(), request, TIMEOUT).await.is_none());
-    let status = node.admin_json("/v1/status").await.to_string();
+    let status = node.admin_json("/v1/health").await.to_string();
     assert!(status.contains("the cache API is limited to 2 connections"), "{status}");
 
     drop(kept);
