@@ -1,8 +1,10 @@
-//! Measures the CPU time of other processes.
+//! Measures CPU time.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
+
+use rustix::time::{ClockId, clock_gettime};
 
 /// The CPU time of each thread of a process. The total in `/proc/PID/stat` counts in steps of 10 ms, which is too
 /// coarse for an idle node.
@@ -43,4 +45,10 @@ impl CpuTimes {
     pub fn cores_since(&self, earlier: &Self) -> f64 {
         self.since(earlier).div_duration_f64(self.read_at - earlier.read_at)
     }
+}
+
+/// The CPU time of the calling thread since its start.
+pub fn thread_time() -> Duration {
+    let time = clock_gettime(ClockId::ThreadCPUTime);
+    time.try_into().expect("CPU time is not negative")
 }
