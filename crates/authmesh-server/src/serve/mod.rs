@@ -5,7 +5,7 @@
 //   api:      admin, forward, oauth, logout, cache, write_limit, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, startup, wake
-//   node:     bootstrap, sign_out, mesh, issuer, token_table, database, node_file, state_dir
+//   node:     bootstrap, address, sign_out, mesh, issuer, token_table, database, node_file, state_dir
 //   observe:  rejection_log, logging, trail, telemetry, services, followers
 //   base:     credential, reload, problems, replies, limits, peer, task, error
 
