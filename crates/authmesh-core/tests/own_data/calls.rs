@@ -1,12 +1,13 @@
 //! A call does what it reports.
 
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{CommitState, Subject, WriteError};
+use authmesh_core::proto::log_reader::LogReaderConfig;
+use authmesh_core::{Builder, CommitState, Subject, WriteError};
 use authmesh_testkit::Op;
 
 use super::pair::{Transport, channel_of, keys_in, pair, pair_with};
 use super::*;
-use crate::support::{namer, rare_polling, until};
+use crate::support::{moderate_polling, namer, rare_polling, until};
 
 const LAG: Duration = Duration::from_millis(20);
 const COMMIT_WAIT: Duration = Duration::from_secs(2);
@@ -49,8 +50,15 @@ async fn a_late_commit_does_not_delete_an_inserted_value() {
 
 #[tokio::test(start_paused = true)]
 async fn one_insert_wins_after_an_invalidation_that_gossip_has_confirmed() {
+    // An audit that reads the table before the delayed commit would invalidate the tag a second time.
+    let without_audits = |builder: Builder| {
+        builder.log_reader(LogReaderConfig {
+            audit_period: Duration::from_secs(600),
+            ..moderate_polling()
+        })
+    };
     for how in ["key", "tag", "namespace", "write"] {
-        let (_testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
+        let (_testbed, [a, b]) = pair_with(Transport::RedisAndGossip, without_audits).await;
         a.wire.faults().on(Op::Commit).delay(20 * LAG);
         b.wire.faults().on(Op::Bell).delay(LAG);
         assert!(match how {
