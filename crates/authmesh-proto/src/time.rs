@@ -40,6 +40,11 @@ impl Moment {
         Self(self.0.saturating_add(nanos(by)))
     }
 
+    /// Stops at [`Moment::ORIGIN`].
+    pub(crate) const fn minus(self, by: Duration) -> Self {
+        Self::from_nanos(self.as_nanos().saturating_sub(nanos(by)))
+    }
+
     /// This instant plus `lease` and a margin for clock drift. By then, any earlier lease has expired on every node.
     #[must_use]
     pub(crate) fn after_lease(self, lease: Duration) -> Self {

@@ -49,7 +49,7 @@ struct Flag {
 
 /// A flush has ended a channel's flag.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Flushed {
+pub(super) struct FlushResult {
     /// The table in Redis may lack dropped tags. An audit adds them, so that all tables have the same digests again.
     pub(super) needs_audit: bool,
 }
@@ -158,7 +158,7 @@ impl Flushes {
         number: u64,
         head: &Head,
         shared: &impl SharedState,
-    ) -> Option<Flushed> {
+    ) -> Option<FlushResult> {
         let flag = *self
             .flags
             .get(&channel)
@@ -168,7 +168,7 @@ impl Flushes {
 
         let position = (head.epoch(), head.position);
         let has_positioned_tag = shared.change(|table| table.position_dropped_tags(channel, position));
-        Some(Flushed {
+        Some(FlushResult {
             needs_audit: has_positioned_tag || flag.has_dropped_tag,
         })
     }
@@ -233,14 +233,14 @@ mod tests {
             .len()
     }
 
-    fn read_back(flushes: &mut Flushes, number: u64) -> Option<Flushed> {
+    fn read_back(flushes: &mut Flushes, number: u64) -> Option<FlushResult> {
         flushes.on_read_back(elapsed(0), CHANNEL, number, &head(NOON), &TestState::new())
     }
 
     fn flushed() -> Flushes {
         let mut flushes = after_dropping(KEY);
         attempts(&mut flushes, 0);
-        assert_eq!(read_back(&mut flushes, 1), Some(Flushed { needs_audit: false }));
+        assert_eq!(read_back(&mut flushes, 1), Some(FlushResult { needs_audit: false }));
         flushes
     }
 
@@ -286,7 +286,7 @@ mod tests {
     #[test]
     fn a_dropped_tag_needs_an_audit() {
         let mut flushes = after_dropping(InvalidationTarget::Tag(TAG));
-        assert_eq!(read_back(&mut flushes, 1), Some(Flushed { needs_audit: true }));
+        assert_eq!(read_back(&mut flushes, 1), Some(FlushResult { needs_audit: true }));
     }
 
     #[test]

@@ -39,7 +39,7 @@ impl LogHistory {
 
     /// Call this when the node adopts or reloads a log that may lack its watermark.
     pub(super) fn record_loss(&mut self, channel: ChannelId, now: Moment) {
-        let takeover_began = Moment::ORIGIN.plus(now.since(Moment::ORIGIN).saturating_sub(self.takeover_time));
+        let takeover_began = now.minus(self.takeover_time);
         let doubts = self.doubts.entry(channel).or_default();
         let overlapped = doubts.pop_if(|last| *last.reads.end() >= takeover_began);
         doubts.push(Doubt {

@@ -10,14 +10,14 @@ use crate::checker::RunId;
 use crate::trace::Topic;
 
 #[derive(Debug, Default)]
-pub(super) struct Spared {
+pub(super) struct SkippedStatements {
     /// The invalidations that full syncs have omitted for each run, or for the members before it.
     skipped: BTreeMap<RunId, BTreeSet<StatementId>>,
     /// Those that a member could not supply, until the run first trusts their channel.
     unchecked: BTreeMap<RunId, BTreeMap<ChannelId, Vec<StatementId>>>,
 }
 
-impl Spared {
+impl SkippedStatements {
     pub(super) fn on_omitted(&mut self, run: RunId, ids: &[StatementId]) {
         self.skipped.entry(run).or_default().extend(ids);
     }

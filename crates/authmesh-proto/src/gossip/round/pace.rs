@@ -72,8 +72,7 @@ impl Gossip {
     /// Makes the members return to full speed whose invalidations were not in the logs at the time of a Redis proof.
     /// Such a member may write to a deposed primary, and would lose its batch in a crash.
     pub(in crate::gossip) fn alert_undelivered_origins(&mut self, now: Moment, proven: Moment) {
-        let cutoff = Moment::ORIGIN.plus(proven.since(Moment::ORIGIN).saturating_sub(MAX_COMMIT_TIME));
-        for origin in self.recent.store.pending_origins(cutoff) {
+        for origin in self.recent.store.pending_origins(proven.minus(MAX_COMMIT_TIME)) {
             if self.is_up(&origin) {
                 let should_speed_up = true;
                 self.send_poll(now, origin, &[], should_speed_up);
