@@ -58,6 +58,17 @@ async fn a_late_commit_fails_the_insert_with_or_without_an_old_value() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_insert_waits_for_the_late_log_entry_of_an_earlier_write() {
+    let (_testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
+    b.wire.faults().on(Op::Commit).delay(SECOND);
+    assert!(b.cache.remove(KEY).await.unwrap());
+
+    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Stored);
+    pass(10 * SECOND).await;
+    assert_eq!(b.get(KEY).await.as_deref(), Some("new"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn losing_to_a_hold_is_no_failure() {
     let (_testbed, [a, b]) = pair(Transport::Redis).await;
     let hold = b

@@ -65,9 +65,16 @@ impl FillCapture {
 impl CacheState {
     async fn insert(&self, name: EntryName, value: &PreparedValue) -> Result<InsertOutcome, RevokeError> {
         let node = &self.node;
-        let is_in_log = self.invalidate_through_log(name).await?;
-        // Another node's earlier invalidation must not delete the new value either.
-        let is_caught_up = CatchUp::begin(node).await_positions(&name, &value.tags).await;
+        let deadline = Instant::now() + COMMIT_WAIT;
+        let is_in_log = self.invalidate_through_log(name, deadline).await?;
+
+        // Another node's earlier invalidation must not delete the new value either. A new node may first have to search
+        // the log for it.
+        let mut catch_up = CatchUp::begin(node);
+        if is_in_log {
+            catch_up.extend_to(deadline);
+        }
+        let is_caught_up = catch_up.await_positions(&name, &value.tags).await;
 
         let captured = self.capture();
         let written = self.write_to_l2(name, &captured, value, is_in_log).await;
@@ -92,10 +99,9 @@ impl CacheState {
     }
 
     /// Returns whether the invalidation has reached the log in time. Its commit deletes the value that L2 has then.
-    async fn invalidate_through_log(&self, name: EntryName) -> Result<bool, RevokeError> {
+    async fn invalidate_through_log(&self, name: EntryName, deadline: Instant) -> Result<bool, RevokeError> {
         let node = &self.node;
         let mut invalidation = node.submit_data_invalidation(StatementBody::KeyInvalidation(name))?;
-        let deadline = Instant::now() + COMMIT_WAIT;
         if node.await_commit(&mut invalidation, deadline).await {
             node.await_log_entry(&mut invalidation, deadline).await;
         }

@@ -13,7 +13,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(16);
 /// After this wait, the notification may be lost, so the node reads the log.
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(30);
 
-/// The waits of one lookup, which share [`L2_TIMEOUT`].
+/// The waits of one call, which share [`L2_TIMEOUT`].
 pub(crate) struct CatchUp<'a> {
     node: &'a Node,
     deadline: Instant,
@@ -29,6 +29,10 @@ impl<'a> CatchUp<'a> {
             waited: Duration::ZERO,
             requested_logs: Vec::new(),
         }
+    }
+
+    pub(crate) fn extend_to(&mut self, deadline: Instant) {
+        self.deadline = self.deadline.max(deadline);
     }
 
     /// Gives the node time to read a channel's log. Returns whether the caller should check again.
