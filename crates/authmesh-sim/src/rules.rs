@@ -164,6 +164,8 @@ pub enum Defect {
     DeposedEntriesOmitted,
     /// A node takes over the counters of a spared member, although its log may lack that member's entries.
     AnchorsIgnored,
+    /// A spared node gives an older member only the counters of the invalidations that it never got.
+    NoBackfill,
     /// A node waits an hour for a crashed member that has never confirmed it.
     StrangersKept,
     /// A joining node is ready as soon as it has loaded the revocations.
@@ -214,13 +216,14 @@ impl Defect {
     pub const FOR_DEPLOYMENTS: [Self; 2] = [Self::StrangersKept, Self::ReadyBeforeJoin];
 
     /// Defects in what a full sync sends to a new node.
-    pub const FOR_FULL_SYNCS: [Self; 6] = [
+    pub const FOR_FULL_SYNCS: [Self; 7] = [
         Self::OldInvalidationsSent,
         Self::SyncBeforeLoad,
         Self::UnknownHeadTrusted,
         Self::LaterEntriesOmitted,
         Self::DeposedEntriesOmitted,
         Self::AnchorsIgnored,
+        Self::NoBackfill,
     ];
 
     /// Defects that need more random seeds than a test can run. For the first, two primaries must alternate while a tag
@@ -365,6 +368,7 @@ impl node::SafetyRules for EnabledRules {
                 SafetyRule::ReadBeforeHead => Defect::LaterEntriesOmitted,
                 SafetyRule::DoubtBeforeLoss => Defect::DeposedEntriesOmitted,
                 SafetyRule::RequireAnchors => Defect::AnchorsIgnored,
+                SafetyRule::BackfillForOlderMembers => Defect::NoBackfill,
                 SafetyRule::FlushPrivateL2 => Defect::PrivateL2Kept,
                 SafetyRule::FlushForgotten => Defect::ForgottenNotFlushed,
                 SafetyRule::RepeatLostFlushes => Defect::LostFlushNotRepeated,

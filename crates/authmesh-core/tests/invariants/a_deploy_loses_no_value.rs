@@ -145,6 +145,21 @@ async fn a_new_node_at_another_primary_serves_no_value_whose_invalidation_the_me
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_at_another_primary_delays_a_start_by_one_poll() {
+    let mut testbed = Testbed::new();
+    let _a = testbed.site("a").await;
+    pass(SETTLED_WITHIN).await;
+    testbed.cluster = Testbed::at(testbed.issuer.clock()).cluster;
+    let writer = node("writer", &testbed.cluster, &testbed.issuer).await;
+    writer.leave().await;
+
+    let started = tokio::time::Instant::now();
+    let b = testbed.site("b").await;
+    until("b is coherent", || b.is_coherent()).await;
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_value_survives_a_start_in_an_outage_after_a_deploy() {
     let testbed = Testbed::new();
     let b = cluster_after_deploy(&testbed).await;

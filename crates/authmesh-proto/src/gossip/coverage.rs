@@ -18,6 +18,8 @@ pub(crate) trait Logs {
     fn coverage(&self, heads: &NamedHeads) -> Coverage;
     /// The positions on which this node relies for the invalidations that it never got.
     fn anchors(&self) -> Anchors;
+    /// Whether this node has read those invalidations from the logs.
+    fn is_backfilled(&self) -> bool;
 }
 
 /// The time before a log lost writes. What a node read then may have gone only to a deposed primary.

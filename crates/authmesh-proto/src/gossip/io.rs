@@ -108,8 +108,10 @@ pub enum Input {
     Proven(Moment),
     /// This node has loaded every log for the first time.
     LogsLoaded,
-    /// A call to Redis has failed before that.
-    LoadFailed,
+    /// A read of the heads has failed, or any call to Redis before the logs were loaded.
+    RedisFailed,
+    /// Invalidations from before this node's load of the logs, each with its age. See [`Action::Backfill`].
+    Backfilled(Vec<(Statement, Duration)>),
     /// This node has created a statement, and has applied it locally.
     Created(Statement),
     /// Like [`Input::Created`], for an invalidation of data. Its push may wait for others.
@@ -198,6 +200,10 @@ pub enum Action {
     InvalidateIfMissed(ChannelId, Loss),
     /// Use no L2 value of the channel until its log is known to have this position of a member.
     RequireAnchor(ChannelId, Position),
+    /// Read the heads of the logs now, because a member is ahead of this node.
+    ReadHeads,
+    /// Read the invalidations that this node was spared from the logs; respond with [`Input::Backfilled`].
+    Backfill,
     /// Flush the channel's L2. Its log lacks invalidations that a member could not supply.
     Flush(ChannelId),
     /// This statement was evicted from the ring buffer before it had a position.

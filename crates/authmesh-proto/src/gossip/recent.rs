@@ -205,6 +205,13 @@ impl RecentStatements {
         OfferOutcome::New
     }
 
+    /// Keeps a statement from the log that so far only counts as applied.
+    pub(super) fn keep_skipped(&mut self, now: Moment, statement: &Statement, age: Duration) {
+        if age <= self.retention && statement.id.counter != StatementId::RESTATED && self.contains(&statement.id) {
+            self.store.insert(statement, Arrival::Log, now.minus(age));
+        }
+    }
+
     /// Whether the log has a statement that is kept here.
     pub(super) fn is_positioned(&self, id: &StatementId) -> bool {
         self.store.is_positioned(id) == Some(true)
@@ -382,8 +389,7 @@ impl RecentStatements {
 
         // `trim_changes` misses statements whose change was cleared, or that were positioned only after their change
         // was dropped. If they stayed, each new member would receive them and commit them again.
-        let oldest = now.as_nanos().saturating_sub(self.retention.as_nanos() as u64);
-        self.store.remove_older(Moment::from_nanos(oldest), !self.has_log);
+        self.store.remove_older(now.minus(self.retention), !self.has_log);
 
         // Unpositioned statements are kept regardless of their age, so the store can still be too large.
         let mut unpositioned = self.store.evict_oldest(self.cap);

@@ -3,18 +3,17 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::coverage::{Coverage, StoredInvalidation};
 use super::message::{
     AppliedCounters, Change, MAX_CONFIRM, MemberInfo, PAGE_BYTES, Poll, PollResponse, Request, Response, State,
     WireStatementId, parse_bucket,
 };
-use super::positions::{MAX_ANCHORS_BYTES, NamedHeads, ResponderPositions};
+use super::positions::MAX_ANCHORS_BYTES;
 use super::round::LENGTH_BYTES;
-use super::{Action, Event, Gossip, NodeData, target_of};
+use super::{Action, Event, Gossip, NodeData};
 use crate::ident::{CHANNELS, ChannelId, Digest, Origin, StatementId};
 use crate::revocations::{BUCKETS, RevocationTable};
 use crate::statement::{Revocation, RevocationKey};
-use crate::time::{Moment, Now};
+use crate::time::Now;
 
 const MAX_BUCKETS: usize = CHANNELS * BUCKETS;
 const MAX_CHANGE_BYTES: usize = 28;
@@ -45,6 +44,10 @@ impl Gossip {
         let response = match request {
             Request::Poll(poll) => Response::Poll(self.respond_to_poll(now, from.origin, &poll, limit)),
             Request::Changes { since, counters } => self.respond_with_changes(from.origin, since, &counters, limit),
+            // The member tries again with its next poll.
+            Request::FullSync { counters, .. } if self.needs_backfill(now.boot, &counters, data) => {
+                return self.actions.push_back(Action::Backfill);
+            }
             Request::FullSync {
                 counters,
                 digests,
@@ -207,7 +210,7 @@ impl Gossip {
     /// for the first page.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     fn respond_with_full_sync(
-        &self,
+        &mut self,
         now: Now,
         requester: Origin,
         counters: &[AppliedCounters],
@@ -217,7 +220,9 @@ impl Gossip {
         data: NodeData<'_>,
     ) -> Response {
         let applied = RequesterCounters::new(counters);
-        let (coverage, positions) = self.compare_logs(now.boot, counters, data).unwrap_or_default();
+        let (coverage, positions) = self
+            .compare_logs(now.boot, requester, counters, data)
+            .unwrap_or_default();
         let mut space = limit.min(PAGE_BYTES).saturating_sub(RESPONSE_OVERHEAD_BYTES);
 
         let is_first_page = after.is_none();
@@ -256,39 +261,6 @@ impl Gossip {
             differing,
             dirty: self.unlogged.to_wire(),
         }
-    }
-
-    /// `None`: one of the two nodes has no Redis, or the requester is of an older release.
-    fn compare_logs(
-        &self,
-        now: Moment,
-        counters: &[AppliedCounters],
-        data: NodeData<'_>,
-    ) -> Option<(Coverage, ResponderPositions)> {
-        let logs = data.logs?;
-        let coverage = logs.coverage(&NamedHeads::from_wire(counters)?);
-
-        let mut positions = ResponderPositions::default();
-        if self.recent.lacks_recent_statements(now) {
-            positions.anchors = logs.anchors();
-        }
-        // A node that has lost Redis will not catch up soon.
-        positions.is_behind = coverage.is_behind() && now < self.proof_deadline();
-        Some((coverage, positions))
-    }
-
-    /// A revocation is never covered.
-    fn is_covered(&self, now: Moment, id: &StatementId, statement: &[u8], coverage: &Coverage) -> bool {
-        let Some(target) = target_of(statement) else {
-            return false;
-        };
-        let is_own = id.origin == self.me.origin;
-        coverage.covers(StoredInvalidation {
-            channel: id.channel,
-            target,
-            placement: self.recent.store.placement(id),
-            origin_alive_at: if is_own { now } else { self.recent.alive_at(&id.origin) },
-        })
     }
 
     /// The buckets (channel, bucket) whose digest differs from the requester's.

@@ -10,14 +10,12 @@ use crate::ident::Origin;
 use crate::time::Moment;
 
 const MAX_DURATION: Duration = Duration::from_secs(5);
-/// A member that has missed a notification reads the heads within a second. After this time, it follows another log.
-const MAX_MEMBER_LAG: Duration = Duration::from_millis(1500);
 
 /// The first seconds of a node with Redis. The default is a start that has ended.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Start {
     ends_at: Moment,
-    loaded_at: Option<Moment>,
+    is_loaded: bool,
     /// The members whose full syncs wait for the load.
     postponed: BTreeSet<Origin>,
 }
@@ -37,13 +35,13 @@ impl Start {
 
     /// Call this when a call to Redis has failed, or a member's lease no longer comes from Redis.
     pub(super) const fn on_redis_failing(&mut self) {
-        if self.loaded_at.is_none() {
+        if !self.is_loaded {
             self.end();
         }
     }
 
-    pub(super) const fn on_loaded(&mut self, now: Moment) {
-        self.loaded_at = Some(now);
+    pub(super) const fn on_loaded(&mut self) {
+        self.is_loaded = true;
     }
 
     pub(super) fn is_running(&self, now: Moment) -> bool {
@@ -51,7 +49,7 @@ impl Start {
     }
 
     fn awaits_load(&self, now: Moment) -> bool {
-        self.is_running(now) && self.loaded_at.is_none()
+        self.is_running(now) && !self.is_loaded
     }
 
     /// Returns whether the full sync with this member has to wait.
@@ -67,11 +65,6 @@ impl Start {
             return BTreeSet::new();
         }
         core::mem::take(&mut self.postponed)
-    }
-
-    /// Whether to repeat a full sync whose responder has yet to reach a loaded head.
-    pub(super) fn awaits_lagging_members(&self, now: Moment) -> bool {
-        self.is_running(now) && self.loaded_at.is_some_and(|at| now.since(at) < MAX_MEMBER_LAG)
     }
 }
 
@@ -103,7 +96,7 @@ mod tests {
     #[test]
     fn the_load_resumes_a_sync_and_does_not_end_the_start() {
         let mut start = with_postponed_sync();
-        start.on_loaded(at(2));
+        start.on_loaded();
         assert_eq!(start.take_resumed(at(2)), [MEMBER].into());
         assert!(start.is_running(at(2)));
     }
@@ -118,16 +111,8 @@ mod tests {
     #[test]
     fn a_failing_redis_does_not_end_the_start_after_the_load() {
         let mut start = Start::begin(at(0));
-        start.on_loaded(at(1));
+        start.on_loaded();
         start.on_redis_failing();
         assert!(start.is_running(at(2)));
-    }
-
-    #[test]
-    fn a_lagging_member_is_awaited_only_shortly_after_the_load() {
-        let mut start = Start::begin(at(0));
-        start.on_loaded(at(100));
-        assert!(start.awaits_lagging_members(at(1599)));
-        assert!(!start.awaits_lagging_members(at(1600)));
     }
 }

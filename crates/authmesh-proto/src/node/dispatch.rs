@@ -47,8 +47,9 @@ impl<S: SafetyRules> NodeMachine<S> {
         if matches!(result, Some(CallResult::LogOnly)) {
             self.writer_marker.on_log_only(now, &self.rules);
         }
-        if !self.searches.are_logs_loaded() && matches!(result, None | Some(CallResult::Heads(None))) {
-            self.outbox.tell_gossip(gossip::Input::LoadFailed);
+        let has_failed = matches!(result, None | Some(CallResult::Heads(None)));
+        if has_failed && (matches!(purpose, CallPurpose::Heads) || !self.searches.are_logs_loaded()) {
+            self.outbox.tell_gossip(gossip::Input::RedisFailed);
         }
 
         let outbox = &mut self.outbox;
@@ -75,13 +76,15 @@ impl<S: SafetyRules> NodeMachine<S> {
             }
             (CallPurpose::Table(read), _) => self.on_table(now, read, sent_at, None, shared),
             (CallPurpose::History(channel, head), result) => {
-                let entries = match result {
-                    Some(CallResult::History(entries)) => entries,
-                    _ => Vec::new(),
-                };
+                let entries = history_of(result);
                 let remember = |stretch: &[OpenedEntry]| self.log_reader.remember_history(channel, stretch);
                 self.tables
                     .on_history(channel, head, &entries, remember, &self.rules, shared);
+            }
+            (CallPurpose::Backfill(channel, until), result) => {
+                let redis_time = shared.other_clock(now).unwrap_or(now.wall);
+                self.backfill
+                    .on_page(channel, until, &history_of(result), redis_time, outbox);
             }
             (CallPurpose::Repair(channel, repair), result) => {
                 self.tables.on_repaired(channel, repair, result.as_ref(), outbox)
@@ -283,5 +286,13 @@ impl<S: SafetyRules> NodeMachine<S> {
                 receipts.on_notice(from, ids, cluster, outbox)
             });
         }
+    }
+}
+
+/// No entries if the read has failed.
+fn history_of(result: Option<CallResult>) -> Vec<OpenedEntry> {
+    match result {
+        Some(CallResult::History(entries)) => entries,
+        _ => Vec::new(),
     }
 }

@@ -12,6 +12,7 @@ use crate::commit::{self, InvalidationTarget};
 use crate::gossip::coverage::Logs;
 use crate::gossip::{self, Gossip, NodeData};
 use crate::ident::ChannelId;
+use crate::log_reader;
 use crate::notice::Notice;
 use crate::statement::{Revocation, Statement};
 use crate::time::Now;
@@ -22,6 +23,7 @@ impl<S: SafetyRules> NodeMachine<S> {
         let logs = FollowedLogs {
             reader: &self.log_reader,
             history: &self.log_history,
+            is_backfilled: self.backfill.has_ended(),
             rules: &self.rules,
         };
         let logs = self.spares_new_nodes().then_some(&logs as &dyn Logs);
@@ -71,6 +73,8 @@ impl<S: SafetyRules> NodeMachine<S> {
                     self.log_reader.require_anchor(channel, position);
                     self.outbox.wake_log_reader();
                 }
+                gossip::Action::ReadHeads => self.outbox.tell_log_reader(log_reader::Input::ProofWanted),
+                gossip::Action::Backfill => self.backfill.begin(&self.log_reader, &mut self.outbox),
                 gossip::Action::Flush(_) if !self.rules.on(SafetyRule::InheritFlags) => {}
                 gossip::Action::Flush(channel) => self.flushes.flag_channel(channel, &self.rules, &mut self.outbox),
                 gossip::Action::Evicted(statement) => self.on_evicted(&statement),

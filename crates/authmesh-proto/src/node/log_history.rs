@@ -57,6 +57,7 @@ impl LogHistory {
 pub(super) struct FollowedLogs<'a, S> {
     pub(super) reader: &'a LogReader,
     pub(super) history: &'a LogHistory,
+    pub(super) is_backfilled: bool,
     pub(super) rules: &'a S,
 }
 
@@ -111,6 +112,10 @@ impl<S: SafetyRules> Logs for FollowedLogs<'_, S> {
         let anchors = channels.filter_map(|channel| Some((channel, self.reader.anchor(channel)?)));
         anchors.collect()
     }
+
+    fn is_backfilled(&self) -> bool {
+        self.is_backfilled || !self.rules.on(SafetyRule::BackfillForOlderMembers)
+    }
 }
 
 #[cfg(test)]
@@ -147,6 +152,7 @@ mod tests {
         let logs = FollowedLogs {
             reader: &loaded_logs(head(NOON), fixtures::at(0)),
             history: &with_losses(&[100]),
+            is_backfilled: false,
             rules: &Rules,
         };
         logs.coverage(&NamedHeads([(CHANNEL, heads)].into()))

@@ -18,6 +18,8 @@ pub(super) enum CallPurpose {
     Search(Window),
     /// Read the entries up to this head, with which the channel's table was loaded.
     History(ChannelId, (Epoch, Position)),
+    /// Read the invalidations up to this position, for a member of an older release.
+    Backfill(ChannelId, Position),
     Commit(StatementId),
     /// Write back what the channel's table in Redis lacks.
     Repair(ChannelId, Repair),

@@ -406,6 +406,7 @@ impl<S: SafetyRules> NodeMachine<S> {
             guarantees: _,
             gossip_feed: _,
             log_history: _,
+            backfill: _,
             outbox,
         } = self;
 

@@ -85,6 +85,8 @@ pub enum SafetyRule {
     DoubtBeforeLoss,
     /// A node that takes over the counters of a spared member checks that its logs have that member's positions.
     RequireAnchors,
+    /// A spared node reads the logs before it responds to a full sync of an older member.
+    BackfillForOlderMembers,
     /// A node without Redis flushes its own L2 when it has missed statements.
     FlushPrivateL2,
     /// A flush replaces the invalidations that Redis may have lost, and that their origin has forgotten.

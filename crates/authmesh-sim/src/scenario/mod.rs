@@ -182,6 +182,8 @@ pub struct Scenario {
     /// How many nodes run an older version. That version writes expired revocations back to Redis, and does not tell
     /// other nodes its maximum token lifetime.
     pub older_nodes: usize,
+    /// If set, those nodes start with the current version before this time.
+    pub rolled_back_at: Option<Nanos>,
     /// From this time on, those nodes restart with the current version.
     pub upgraded_at: Nanos,
     /// The lifetimes that tokens may have, in hours.
@@ -237,6 +239,7 @@ impl Scenario {
             end: FAULTS_END + HEALED_WITHIN,
             gossip: None,
             older_nodes: 0,
+            rolled_back_at: None,
             upgraded_at: Nanos::MAX,
             lifetimes: vec![LIFETIME_HOURS],
             bounds: Bounds::default(),

@@ -280,7 +280,8 @@ impl World {
         host.is_leaving = false;
         host.will_restart = false;
         // The previous release lacks the setting `cluster.existing`.
-        let starts_older = node < self.scenario.older_nodes && self.now < self.scenario.upgraded_at;
+        let older_period = self.scenario.rolled_back_at.unwrap_or(0)..self.scenario.upgraded_at;
+        let starts_older = node < self.scenario.older_nodes && older_period.contains(&self.now);
         let is_older = self.month.is_older || starts_older;
         host.runs_older_version = is_older;
         host.is_existing = self.month.is_existing && !host.runs_older_version;

@@ -338,6 +338,12 @@ impl World {
                     limit,
                 };
                 self.feed_gossip(run, input);
+
+                // A node responds at once or never. In the second case, it closes the stream.
+                if self.network.pending.remove(&request_id).is_some() && by_stream && self.can_reach(run.0, from.0) {
+                    let delay = self.draw_latency();
+                    self.gossip_after(delay, from, GossipStep::Response(exchange, None));
+                }
             }
             GossipStep::Response(exchange, response) => {
                 let response = response.map(|response| alter_response(self.rules.defect, response));

@@ -153,8 +153,10 @@ impl World {
         let omitted: Vec<StatementId> = gossip.recent_ids().filter(is_lacking).collect();
         self.tally.omitted += omitted.len() as u64;
 
-        // An older release gets no anchors. In a month, the members would have forgotten the statements anyway.
-        if !self.hosts[requester.0].runs_older_version && !self.month.is_active {
+        // An older release relies on a backfill, and only the scenarios of rollbacks have logs that are long enough.
+        let is_protected = !self.hosts[requester.0].runs_older_version || self.scenario.rolled_back_at.is_some();
+        // In a month, the members would have forgotten the statements anyway.
+        if is_protected && !self.month.is_active {
             self.spared.on_omitted(requester, &omitted);
             self.spared.on_full_sync(responder, requester, is_lacking);
         }

@@ -67,6 +67,21 @@ fn rollouts_beside_a_deposed_primary_hold() {
     assert_seeds_hold(0..SEEDS, rollouts_beside_deposed_primary);
 }
 
+/// The second of those updates returns to the older release.
+fn rollback_beside_deposed_primary(seed: u64) -> Scenario {
+    let scenario = rollouts_beside_deposed_primary(seed);
+    Scenario {
+        older_nodes: scenario.nodes,
+        rolled_back_at: scenario.faults.last().map(|(at, _)| *at),
+        ..scenario
+    }
+}
+
+#[test]
+fn a_rollback_beside_a_deposed_primary_holds() {
+    assert_seeds_hold(0..SEEDS, rollback_beside_deposed_primary);
+}
+
 fn violated(scenario: &Scenario, defect: Option<Defect>) -> Option<&'static str> {
     let violation = simulate(scenario, EnabledRules { defect }).violation;
     violation.map(|violation| violation.invariant)
@@ -79,6 +94,7 @@ fn the_checker_notices_every_missing_rule_of_full_syncs() {
             Defect::UnknownHeadTrusted | Defect::LaterEntriesOmitted => (start_after_failover, OMITS_ONLY_COVERED),
             Defect::DeposedEntriesOmitted => (start_beside_deposed_primary, OMITS_ONLY_COVERED),
             Defect::AnchorsIgnored => (rollouts_beside_deposed_primary, COVERS_SPARED),
+            Defect::NoBackfill => (rollback_beside_deposed_primary, COVERS_SPARED),
             _ => (Scenario::busy_rollouts, DELETES_NO_VALUE),
         };
 

@@ -72,6 +72,10 @@ impl Logs for UnreadLogs {
     fn anchors(&self) -> Anchors {
         Anchors::new()
     }
+
+    fn is_backfilled(&self) -> bool {
+        true
+    }
 }
 
 pub(super) struct GossipNode {
@@ -305,7 +309,12 @@ impl Net {
                     }
                 }
                 Action::CallRoll(_) => node.roll_calls += 1,
-                Action::InvalidateIfMissed(..) | Action::RequireAnchor(..) | Action::Flush(_) | Action::Evicted(_) => {}
+                Action::InvalidateIfMissed(..)
+                | Action::RequireAnchor(..)
+                | Action::ReadHeads
+                | Action::Backfill
+                | Action::Flush(_)
+                | Action::Evicted(_) => {}
                 Action::Respond { request_id, response } => {
                     // The request ID has the number of the requester and the exchange.
                     let to = (request_id >> 48) as u8;

@@ -49,7 +49,7 @@ fn a_member_with_an_ignored_invalidation_gives_no_evidence() {
 
 #[test]
 fn the_load_or_its_failure_starts_the_full_syncs_at_once() {
-    for input in [Input::LogsLoaded, Input::LoadFailed] {
+    for input in [Input::LogsLoaded, Input::RedisFailed] {
         let (mut net, id) = with_ignored_invalidation();
         net.input(3, input.clone());
         net.run(Duration::from_millis(5));
