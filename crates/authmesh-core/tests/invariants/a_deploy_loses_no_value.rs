@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_core::internal::{InsertOutcome, insert_with_outcome};
 use authmesh_core::proto::gossip::GossipConfig;
 use authmesh_core::{CacheValue, Subject};
 use authmesh_testkit::Op;
@@ -240,4 +241,27 @@ async fn a_failed_load_does_not_delay_the_full_sync() {
     let c = c.await;
     until("c is coherent", || c.is_coherent()).await;
     assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
+}
+
+/// A failed load has the same effect as members of an older release.
+#[tokio::test(start_paused = true)]
+async fn a_new_node_that_was_sent_old_invalidations_stores_a_value_of_their_key() {
+    let (testbed, [a, _b]) = Testbed::with_sites().await;
+    store(&a, "old").await;
+    pass(SETTLED_WITHIN).await;
+
+    let c = testbed.site_with("c", |builder, wire| {
+        wire.faults().on(Op::Load).delay(Duration::from_millis(100));
+        wire.faults().on(Op::Heads).once().fail();
+        wire.faults().on(Op::ReadLog).delay(Duration::from_millis(900));
+        builder
+    });
+    let c = c.await;
+    until("c has synced", || {
+        c.mesh.stats().counts.gossip_applied > 0 && c.is_coherent()
+    })
+    .await;
+    let value = CacheValue::new("new".to_owned());
+    let outcome = insert_with_outcome(&cache(&c.mesh), KEY.as_bytes(), value).await;
+    assert_eq!(outcome, Ok(InsertOutcome::Stored));
 }

@@ -58,14 +58,13 @@ async fn a_late_commit_fails_the_insert_with_or_without_an_old_value() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_insert_waits_for_the_late_log_entry_of_an_earlier_write() {
+async fn the_late_log_entry_of_an_earlier_write_fails_the_insert_quickly() {
     let (_testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
-    b.wire.faults().on(Op::Commit).delay(SECOND);
+    b.wire.faults().on(Op::Commit).hang();
     assert!(b.cache.remove(KEY).await.unwrap());
 
-    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Stored);
-    pass(10 * SECOND).await;
-    assert_eq!(b.get(KEY).await.as_deref(), Some("new"));
+    let outcome = tokio::time::timeout(SECOND, a.put(KEY, "new")).await;
+    assert_eq!(outcome, Ok(InsertOutcome::Failed));
 }
 
 #[tokio::test(start_paused = true)]

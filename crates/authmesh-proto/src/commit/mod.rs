@@ -129,6 +129,8 @@ pub enum Input {
         /// Whether the statement may have been logged before this node began to follow the log.
         may_predate_start: bool,
     },
+    /// A full sync has ended. Calls to L2 wait for its statements, so the search for them begins at once.
+    Synced,
     /// Stop committing this statement, if it is a data invalidation or another node's.
     Abandoned(StatementId),
     /// An attempt to commit a statement ended.
@@ -428,6 +430,7 @@ impl Commits {
                 wait,
                 may_predate_start: needs_search,
             } => self.add_foreign(now, statement, wait, needs_search),
+            Input::Synced => self.search(now),
             Input::Abandoned(id) => self.drop_statement(now, id),
             Input::AttemptEnded(id, attempt) => self.on_attempt_ended(now, id, attempt),
             Input::SeenInLog { id, is_stored } => {

@@ -93,6 +93,9 @@ impl<S: SafetyRules> NodeMachine<S> {
                             receipts.on_members_changed(cluster, outbox)
                         });
                     }
+                    if matches!(event, gossip::Event::FullSyncCompleted(_)) {
+                        self.outbox.tell_commits(commit::Input::Synced);
+                    }
                     self.outbox.report(Report::Gossip(event));
                 }
             }

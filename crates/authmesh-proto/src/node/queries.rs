@@ -314,6 +314,12 @@ impl<S: SafetyRules> NodeMachine<S> {
         !self.log_reader.is_dirty(channel)
     }
 
+    /// Whether this node is searching the logs for statements that gossip has delivered.
+    #[must_use]
+    pub const fn is_searching(&self) -> bool {
+        self.searches.is_running()
+    }
+
     /// Whether this node has applied an invalidation of an entry or tag (`target`), but not yet read it from the log.
     #[must_use]
     pub fn awaits_position(&self, target: InvalidationTarget) -> bool {

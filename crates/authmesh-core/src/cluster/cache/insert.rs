@@ -67,13 +67,8 @@ impl CacheState {
         let node = &self.node;
         let deadline = Instant::now() + COMMIT_WAIT;
         let is_in_log = self.invalidate_through_log(name, deadline).await?;
-
-        // Another node's earlier invalidation must not delete the new value either. A new node may first have to search
-        // the log for it.
-        let mut catch_up = CatchUp::begin(node);
-        if is_in_log {
-            catch_up.extend_to(deadline);
-        }
+        // Another node's earlier invalidation must not delete the new value either.
+        let mut catch_up = CatchUp::begin(node).await_search_until(deadline);
         let is_caught_up = catch_up.await_positions(&name, &value.tags).await;
 
         let captured = self.capture();

@@ -17,28 +17,40 @@ const NOTIFICATION_TIMEOUT: Duration = Duration::from_millis(30);
 pub(crate) struct CatchUp<'a> {
     node: &'a Node,
     deadline: Instant,
+    /// Replaces `deadline` while the node searches the logs.
+    search_deadline: Instant,
     waited: Duration,
     requested_logs: Vec<ChannelId>,
 }
 
 impl<'a> CatchUp<'a> {
     pub(crate) fn begin(node: &'a Node) -> Self {
+        let deadline = Instant::now() + L2_TIMEOUT;
         Self {
             node,
-            deadline: Instant::now() + L2_TIMEOUT,
+            deadline,
+            search_deadline: deadline,
             waited: Duration::ZERO,
             requested_logs: Vec::new(),
         }
     }
 
-    pub(crate) fn extend_to(&mut self, deadline: Instant) {
-        self.deadline = self.deadline.max(deadline);
+    /// Waits longer if a search of the logs may still find the entries, as in a new node's first second.
+    pub(crate) fn await_search_until(mut self, deadline: Instant) -> Self {
+        self.search_deadline = self.deadline.max(deadline);
+        self
     }
 
     /// Gives the node time to read a channel's log. Returns whether the caller should check again.
     pub(crate) async fn pause(&mut self, channel: ChannelId) -> bool {
         let node = self.node;
-        let time_left = self.deadline.saturating_duration_since(Instant::now());
+        let is_searching = node.machine().is_searching();
+        let deadline = if is_searching {
+            self.search_deadline
+        } else {
+            self.deadline
+        };
+        let time_left = deadline.saturating_duration_since(Instant::now());
         if time_left.is_zero() || !node.is_log_available(channel) || !node.machine().can_catch_up(channel) {
             return false;
         }
