@@ -427,8 +427,10 @@ impl LogReader {
         if anchor.is_covered_by(&slice) {
             channel.anchor = None;
         } else if let Some(head) = followed_head {
-            anchor.is_missing = true;
-            self.on_lost_writes(now, id, Some(head.epoch()));
+            match anchor.missing_since {
+                None => anchor.missing_since = Some(now),
+                Some(_) => self.on_lost_writes(now, id, Some(head.epoch())),
+            }
         }
     }
 

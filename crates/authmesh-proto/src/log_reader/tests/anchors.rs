@@ -66,12 +66,44 @@ fn a_log_that_has_started_an_epoch_since_the_anchor_is_trusted() {
     assert!(is_settled_after(foreign(), slice));
 }
 
+/// A read at 100 ms has found the log without the anchor, and the log reader follows that log again.
+fn missing(anchor: Position, slice: Slice) -> LogReader {
+    let mut log_reader = awaiting(anchor);
+    seek(&mut log_reader, ms(100), Some(slice));
+    log_reader.handle(ms(101), Input::Slice(C, ms(100), Some(entries_from(5))));
+    drain(&mut log_reader);
+    log_reader
+}
+
 #[test]
-fn a_log_without_the_anchor_has_lost_writes() {
+fn a_missing_anchor_only_blocks_l2_at_first() {
+    let mut log_reader = missing(foreign(), entries_from(3));
+    log_reader.tick(ms(6099));
+    assert_eq!(drain(&mut log_reader), [Action::ReadHeads]);
+    assert_eq!(log_reader.settled(C), None);
+}
+
+#[test]
+fn a_missing_anchor_that_arrives_in_time_costs_no_epoch() {
+    let mut log_reader = missing(position(6, 1), entries_from(6));
+    log_reader.handle(ms(3000), Input::Notification(entry(1, 6)));
+    assert!(log_reader.settled(C).is_some());
+}
+
+#[test]
+fn a_log_that_still_lacks_the_anchor_has_lost_writes() {
     for (anchor, slice) in [(foreign(), entries_from(3)), (position(9, 7), entries_from(9))] {
-        let actions = seek(&mut awaiting(anchor), ms(100), Some(slice));
+        let actions = seek(&mut missing(anchor, slice.clone()), ms(6100), Some(slice));
         assert!(actions.contains(&Action::Report(Event::LostWrites(C))), "{anchor:?}");
     }
+}
+
+#[test]
+fn a_dirty_channel_does_not_wait_for_a_missing_anchor() {
+    let mut log_reader = missing(foreign(), entries_from(3));
+    log_reader.invalidate_channel(C);
+    let actions = seek(&mut log_reader, ms(200), Some(entries_from(3)));
+    assert!(actions.contains(&Action::Report(Event::LostWrites(C))));
 }
 
 #[test]
@@ -84,9 +116,9 @@ fn a_failed_read_decides_nothing() {
 
 #[test]
 fn a_new_epoch_ends_the_wait_for_a_missing_anchor() {
-    let mut log_reader = awaiting(position(9, 7));
-    seek(&mut log_reader, ms(100), Some(entries_from(9)));
-    log_reader.handle(ms(101), Input::Loaded(C, ms(100), Some(Some(head(2, 6)))));
+    let mut log_reader = missing(position(9, 7), entries_from(9));
+    seek(&mut log_reader, ms(6100), Some(entries_from(9)));
+    log_reader.handle(ms(6101), Input::Loaded(C, ms(6100), Some(Some(head(2, 6)))));
     assert!(log_reader.settled(C).is_some());
 }
 
