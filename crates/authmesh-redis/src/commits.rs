@@ -14,8 +14,9 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::RedisAdapter;
+use crate::address::Address;
 use crate::error;
-use crate::link::{RouteError, RoutedReply, SlotId};
+use crate::link::{Call, RouteError, RoutedReply, SlotId};
 use crate::reply::{array, bytes, number, unreadable};
 
 /// Retry limits for a full commit (log and table) while its slot migrates. After that, only the log is written.
@@ -44,6 +45,34 @@ enum BucketKeys {
 }
 
 impl RedisAdapter {
+    /// Sends a script call for each channel's commits to `primary`, in one round trip. Returns the outcomes of each
+    /// call, or `None` if it has done nothing, and needs [`Self::commit_batch`].
+    pub(crate) async fn commit_in_pipeline(
+        &self,
+        primary: Option<&Address>,
+        batches: &[&[Commit]],
+    ) -> Vec<Option<Vec<Outcome>>> {
+        let scripts: Option<Vec<_>> = batches
+            .iter()
+            .map(|commits| self.commit_script(commits, BucketKeys::Changed))
+            .collect();
+        let Some((primary, scripts)) = primary.zip(scripts) else {
+            return vec![None; batches.len()];
+        };
+
+        let replies = self.link().commit_all(primary, &scripts).await;
+        let mut results = Vec::with_capacity(batches.len());
+        for (commits, reply) in batches.iter().zip(replies) {
+            let outcomes = match reply {
+                Ok(Some(routed)) => self.parse_commits(commits, routed).await,
+                Ok(None) => Ok(None),
+                Err(error) => Err(error),
+            };
+            results.push(outcomes.unwrap_or_else(|error| Some(vec![Err(error); commits.len()])));
+        }
+        results
+    }
+
     /// Commits statements of one channel in order, in one script call. A failed statement does not affect the others.
     /// If Redis does not reply, the outcome of every statement is unknown.
     pub(crate) async fn commit_batch(&self, commits: Vec<Commit>) -> Vec<Outcome> {
@@ -78,7 +107,7 @@ impl RedisAdapter {
     }
 
     /// Commits one statement. Falls back to a log-only entry while the slot migrates.
-    pub(crate) async fn commit_alone(&self, commit: &Commit) -> Outcome {
+    async fn commit_alone(&self, commit: &Commit) -> Outcome {
         let start = Instant::now();
         for tries in 1.. {
             match self.commit_full(std::slice::from_ref(commit)).await {
@@ -109,15 +138,20 @@ impl RedisAdapter {
     /// Calls the script once. If the log is empty, it needs all buckets. Without them it does nothing, and this
     /// returns `None`.
     async fn commit_once(&self, commits: &[Commit], buckets: BucketKeys) -> Result<Option<Vec<Outcome>>, RouteError> {
-        let Some(Commit {
+        let Some((slot, script)) = self.commit_script(commits, buckets) else {
+            return Ok(Some(Vec::new()));
+        };
+        let routed = self.link().commit(slot, &script).await?;
+        Ok(self.parse_commits(commits, routed).await?)
+    }
+
+    /// `None`: there are no commits.
+    fn commit_script(&self, commits: &[Commit], buckets: BucketKeys) -> Option<(SlotId, Call<'_>)> {
+        let &Commit {
             channel,
             birth: first_epoch,
             ..
-        }) = commits.first()
-        else {
-            return Ok(Some(Vec::new()));
-        };
-        let channel = *channel;
+        } = commits.first()?;
 
         let keys = self.keys();
         // `commit.lua` documents the order of the keys and arguments.
@@ -143,15 +177,19 @@ impl RedisAdapter {
                 Effect::Mark(revocation) => script.arg(bucket_field(revocation)).arg(bucket_value(revocation)),
             };
         }
+        Some((SlotId::for_channel(channel), script))
+    }
 
-        let routed = self.link().commit(SlotId::for_channel(channel), &script).await?;
+    /// `None`: the script has done nothing, because it needs all buckets.
+    async fn parse_commits(&self, commits: &[Commit], routed: RoutedReply) -> Result<Option<Vec<Outcome>>, PortError> {
         let unreadable = || unreadable(self.link().peer());
+        let channel = commits.first().ok_or_else(unreadable)?.channel;
         let replies = array(routed.value).ok_or_else(unreadable)?;
         if matches!(&replies[..], [Value::BulkString(no_head)] if no_head == b"N") {
             return Ok(None);
         }
         if replies.len() != commits.len() {
-            return Err(unreadable().into());
+            return Err(unreadable());
         }
         let replies = replies
             .into_iter()

@@ -45,7 +45,7 @@ impl Log for RedisAdapter {
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>> {
         Box::pin(async move {
             check_commit(&commit)?;
-            self.commit_or_queue(commit).await
+            self.commit_in_batch(commit).await
         })
     }
 

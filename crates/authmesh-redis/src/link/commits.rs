@@ -1,4 +1,4 @@
-//! Sends commits, and waits for a replica to confirm each of them.
+//! Sends commits, and waits for a replica to confirm them.
 //!
 //! `WAIT` covers only the writes of its own connection, and blocks every later request on it. So a commit and its
 //! `WAIT` use one of a few connections that carry nothing else.
@@ -17,7 +17,7 @@ use crate::check;
 use crate::error::{CallError, Failure};
 use crate::reply::number;
 
-/// Limit on concurrent commits to a server with replicas. Further commits wait.
+/// Limit on concurrent pipelines of commits to a server with replicas. Further commits wait.
 const MAX_CONCURRENT: usize = 8;
 const REPLICA_COUNT_TTL: Duration = Duration::from_secs(1);
 /// How long a failed `WAIT` is a problem if no further commit follows.
@@ -108,6 +108,19 @@ impl RedisServer {
     }
 
     async fn send_commit(&self, command: Cmd, is_importing: bool) -> Result<(Value, u32), CallError> {
+        let confirmed = self.send_commits(vec![command], is_importing).await;
+        let (mut replies, replicas) = confirmed.map_err(CallError::Failed)?;
+        let reply = replies.pop().ok_or_else(|| self.too_few_replies())??;
+        Ok((reply, replicas))
+    }
+
+    /// Waits while all connections for commits are in use.
+    pub(crate) async fn await_commit_connection(&self) {
+        drop(self.commits().permits.acquire().await);
+    }
+
+    /// Sends scripts in one pipeline with one `WAIT`. Returns their replies, and how many replicas confirmed them.
+    pub(super) async fn send_commits(&self, commands: Vec<Cmd>, is_importing: bool) -> Result<(Replies, u32), Failure> {
         // Connecting also finds out the number of replicas.
         let mut shared = self.shared_connection().await?;
         let (replicas, is_count_stale) = self.commits().replicas();
@@ -117,11 +130,14 @@ impl RedisServer {
         };
 
         let has_wait = dedicated.is_some();
+        let script_count = commands.len();
         let mut pipeline = redis::pipe();
-        if is_importing {
-            pipeline.cmd("ASKING").ignore();
+        for command in commands {
+            if is_importing {
+                pipeline.cmd("ASKING").ignore();
+            }
+            pipeline.add_command(command);
         }
-        pipeline.add_command(command);
         if has_wait {
             let ms = self.config().replica_wait.as_millis().max(1);
             pipeline.cmd("WAIT").arg(1).arg(u64::try_from(ms).unwrap_or(u64::MAX));
@@ -138,24 +154,35 @@ impl RedisServer {
             None => self.exchange(&mut shared.connection.redis, &mut pipeline).await,
         };
 
-        // The script's own error, such as `READONLY`, can also show that the connection must be replaced.
-        if let Ok([Err(CallError::Failed(failure)), ..]) | Err(failure) = replies.as_deref() {
-            self.on_failure(&shared, failure);
+        let mut replies = replies.inspect_err(|failure| self.on_failure(&shared, failure))?;
+        let other_replies = replies.split_off(script_count.min(replies.len()));
+        if replies.len() < script_count {
+            return Err(self.too_few_replies().into());
         }
-        self.parse_commit_replies(replies, has_wait, is_count_stale)
+
+        // A script's own error, such as `READONLY`, can also show that the connection must be replaced.
+        for reply in &replies {
+            if let Err(CallError::Failed(failure)) = reply {
+                self.on_failure(&shared, failure);
+            }
+        }
+
+        // A server that rejects every script may reject `WAIT` for the same reason, which is no problem of its own.
+        let confirmations = if replies.iter().any(Result::is_ok) {
+            self.parse_replication(other_replies, has_wait, is_count_stale)
+        } else {
+            0
+        };
+        Ok((replies, confirmations))
     }
 
-    fn parse_commit_replies(
-        &self,
-        replies: Result<Replies, Failure>,
-        has_wait: bool,
-        has_info: bool,
-    ) -> Result<(Value, u32), CallError> {
-        let mut replies = replies.map_err(CallError::Failed)?.into_iter();
-        let script_reply = replies
-            .next()
-            .ok_or_else(|| PortError::Unknown(format!("{} sent too few replies", self.peer())))??;
+    fn too_few_replies(&self) -> PortError {
+        PortError::Unknown(format!("{} sent too few replies", self.peer()))
+    }
 
+    /// Reads the replies to `WAIT` and `INFO`. Returns how many replicas have confirmed.
+    fn parse_replication(&self, replies: Replies, has_wait: bool, has_info: bool) -> u32 {
+        let mut replies = replies.into_iter();
         let confirmations = if has_wait {
             match replies.next() {
                 Some(Ok(count)) => {
@@ -178,7 +205,7 @@ impl RedisServer {
         {
             self.commits().set_replicas(check::replicas(&info));
         }
-        Ok((script_reply, confirmations))
+        confirmations
     }
 
     /// `None` if no connection can be opened while the shared connection works, as at `maxclients`. A commit without a

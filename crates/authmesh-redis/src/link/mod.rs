@@ -264,6 +264,44 @@ impl Link {
         self.route(slot, Request::Commit(call)).await
     }
 
+    /// Runs commit scripts at `primary` in one pipeline, and waits for a replica to confirm them. The result of a
+    /// script is `None` if it was not executed, and needs [`Self::commit`].
+    pub(crate) async fn commit_all(
+        &self,
+        primary: &Address,
+        calls: &[(SlotId, Call<'_>)],
+    ) -> Vec<Result<Option<RoutedReply>, PortError>> {
+        let same_for_all = |error: Option<PortError>| {
+            let results = calls.iter().map(|_| error.clone().map_or(Ok(None), Err));
+            results.collect::<Vec<_>>()
+        };
+        match self.map().await {
+            Ok(map) if calls.iter().all(|(slot, _)| map.primary(*slot) == Some(primary)) => {}
+            Ok(_) => return same_for_all(None),
+            Err(error) => return same_for_all(Some(error)),
+        }
+
+        let commands = calls.iter().map(|(_, call)| call.by_hash()).collect();
+        let is_importing = false;
+        let (replies, replicas) = match self.server(primary).send_commits(commands, is_importing).await {
+            Ok(confirmed) => confirmed,
+            Err(failure) => return same_for_all(Some(self.handle_failure(failure))),
+        };
+
+        let results = replies.into_iter().map(|reply| match reply {
+            Ok(value) => Ok(Some(RoutedReply {
+                value,
+                replicas,
+                is_importing,
+                probe_error: None,
+                history_id: None,
+            })),
+            Err(CallError::Failed(failure)) => Err(self.handle_failure(failure)),
+            Err(CallError::Moved(_) | CallError::Ask(_) | CallError::TryAgain | CallError::NoScript) => Ok(None),
+        });
+        results.collect()
+    }
+
     pub(crate) async fn command(&self, slot: SlotId, command: &Cmd) -> Result<Value, PortError> {
         Ok(self.route(slot, Request::Command(command)).await?.value)
     }

@@ -1,11 +1,15 @@
-//! Commits of one channel that wait for each other go to Redis in one call.
+//! Commits of one channel go to Redis in one call, and the calls of several channels in one pipeline.
 
 use std::sync::Arc;
 
 use authmesh_core::ports::{BusEvent, Commit, CommitResponse, Log, PortError};
 use authmesh_redis::{RedisAdapter, Secret};
+use tokio::task::JoinHandle;
 
-use crate::fixture::{commit_ok, head, invalidation, next, revocation, revocation_commit, soon, subscribe, table};
+use crate::fixture::{
+    commit_ok, eventually, head, invalidation, invalidation_in, next, revocation, revocation_commit, soon, subscribe,
+    table,
+};
 use crate::server::Server;
 use crate::tracking::count_calls;
 
@@ -15,7 +19,33 @@ const MAX_BATCH: usize = 64;
 
 pub(crate) type Outcome = Result<CommitResponse, PortError>;
 
-/// Makes commits in this order, so that all but the first have to wait. Needs a runtime with one thread.
+/// Lets a commit pass through all of the adapter's tasks. Needs a runtime with one thread.
+async fn run_ready_tasks() {
+    for _ in 0..16 {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Begins commits in this order and at the same time. Returns when they are sent or queued.
+pub(crate) async fn begin_all(adapter: &Arc<RedisAdapter>, commits: Vec<Commit>) -> Vec<JoinHandle<Outcome>> {
+    let tasks = commits.into_iter().map(|commit| {
+        let adapter = Arc::clone(adapter);
+        tokio::spawn(async move { adapter.commit(commit).await })
+    });
+    let tasks = tasks.collect();
+    run_ready_tasks().await;
+    tasks
+}
+
+pub(crate) async fn outcomes_of(tasks: Vec<JoinHandle<Outcome>>) -> Vec<Outcome> {
+    let mut outcomes = Vec::new();
+    for task in tasks {
+        outcomes.push(soon("an outcome", task).await.unwrap());
+    }
+    outcomes
+}
+
+/// Begins all commits before Redis replies to any.
 pub(crate) async fn commit_batch(
     freeze: impl FnOnce(),
     thaw: impl FnOnce(),
@@ -23,19 +53,9 @@ pub(crate) async fn commit_batch(
     commits: Vec<Commit>,
 ) -> Vec<Outcome> {
     freeze();
-    let commits = commits.into_iter().map(|commit| {
-        let adapter = Arc::clone(adapter);
-        tokio::spawn(async move { adapter.commit(commit).await })
-    });
-    let commits: Vec<_> = commits.collect();
-    // By then each has begun.
-    tokio::task::yield_now().await;
+    let tasks = begin_all(adapter, commits).await;
     thaw();
-    let mut outcomes = Vec::new();
-    for commit in commits {
-        outcomes.push(soon("an outcome", commit).await.unwrap());
-    }
-    outcomes
+    outcomes_of(tasks).await
 }
 
 async fn commit_batch_on(server: &Server, adapter: &Arc<RedisAdapter>, commits: Vec<Commit>) -> Vec<Outcome> {
@@ -61,7 +81,7 @@ async fn queued_commits_are_batched_in_order() {
         .collect();
     let before = script_calls(&server);
     let outcomes = commit_batch_on(&server, &adapter, batch.clone()).await;
-    assert_eq!(script_calls(&server) - before, 3, "the first, as many as fit, the rest");
+    assert_eq!(script_calls(&server) - before, 2, "as many as fit, and the rest");
 
     let mut previous = first.head;
     for (commit, outcome) in batch.iter().zip(outcomes) {
@@ -156,17 +176,13 @@ async fn cancelled_commit_does_not_block_others() {
     let (server, adapter) = Server::connected().await;
     let first = commit_ok(&adapter, invalidation(1)).await;
     server.freeze();
-    let begin = |n| {
-        let adapter = Arc::clone(&adapter);
-        tokio::spawn(async move { adapter.commit(invalidation(n)).await })
-    };
-    let sent = begin(2);
-    let waits = begin(3);
-    let stays = begin(4);
-    tokio::task::yield_now().await;
-    sent.abort();
+    let begin = async |n| begin_all(&adapter, vec![invalidation(n)]).await.remove(0);
+    let sent = begin(2).await;
+    let waits = begin(3).await;
+    let stays = begin(4).await;
     waits.abort();
-    tokio::task::yield_now().await;
+    sent.abort();
+    run_ready_tasks().await;
     server.thaw();
     let done = soon("an outcome", stays).await.unwrap().unwrap().entry;
     let between = done.head.previous.unwrap();
@@ -176,4 +192,57 @@ async fn cancelled_commit_does_not_block_others() {
         .unwrap()
         .entries;
     assert_eq!(entries.len(), 3, "what was not sent is not");
+}
+
+#[tokio::test]
+async fn a_commit_does_not_wait_for_the_reply_to_another_channel() {
+    let (server, adapter) = Server::connected().await;
+    for channel in [1, 2] {
+        commit_ok(&adapter, invalidation_in(channel)).await;
+    }
+    let before = script_calls(&server);
+
+    server.freeze();
+    let first = begin_all(&adapter, vec![invalidation_in(1)]).await.remove(0);
+    let second = begin_all(&adapter, vec![invalidation_in(2)]).await.remove(0);
+    // A cancelled commit reaches Redis only if it was sent before.
+    second.abort();
+    run_ready_tasks().await;
+    server.thaw();
+
+    soon("an outcome", first).await.unwrap().unwrap();
+    eventually("both scripts have run", async || script_calls(&server) == before + 2).await;
+}
+
+#[tokio::test]
+async fn each_channel_of_a_pipeline_has_its_own_result() {
+    let (server, adapter) = Server::connected().await;
+    // Channel 0 has a foreign key in place of its log, and channel 2 has no log yet.
+    server.cli(&["SET", crate::fixture::LOG, "foreign"]);
+    for channel in [1, 3] {
+        commit_ok(&adapter, invalidation_in(channel)).await;
+    }
+
+    let commits = [1, 0, 2, 3, 1].map(invalidation_in);
+    let outcomes = commit_batch_on(&server, &adapter, commits.to_vec()).await;
+    let nonces: Vec<_> = outcomes
+        .into_iter()
+        .map(|outcome| Some(outcome.ok()?.entry.head.position.nonce))
+        .collect();
+    let expected = commits.map(|commit| (commit.channel.number() != 0).then_some(commit.nonce));
+    assert_eq!(nonces, expected);
+}
+
+#[tokio::test]
+async fn a_pipeline_is_committed_once_after_redis_has_lost_its_scripts() {
+    let (server, adapter) = Server::connected().await;
+    let mut positions = Vec::new();
+    for channel in 1..=3 {
+        positions.push(Some(commit_ok(&adapter, invalidation_in(channel)).await.head.position));
+    }
+    server.cli(&["SCRIPT", "FLUSH"]);
+
+    let outcomes = commit_batch_on(&server, &adapter, (1..=3).map(invalidation_in).collect()).await;
+    let predecessors = outcomes.into_iter().map(|outcome| outcome.unwrap().entry.head.previous);
+    assert_eq!(predecessors.collect::<Vec<_>>(), positions);
 }

@@ -71,6 +71,18 @@ pub(crate) fn invalidation(n: u8) -> Commit {
     commit(Effect::Drop(entry(n)))
 }
 
+/// An invalidation in another channel than [`channel`].
+pub(crate) fn invalidation_in(channel: u8) -> Commit {
+    let name = (0..=u8::MAX)
+        .map(|byte| EntryName([byte; 32]))
+        .find(|name| name.slot().channel.number() == channel)
+        .unwrap();
+    Commit {
+        channel: name.slot().channel,
+        ..commit(Effect::Drop(name))
+    }
+}
+
 /// A revocation with a unique digest.
 pub(crate) fn revocation(field: u8) -> StoredRevocation {
     StoredRevocation {
