@@ -2,10 +2,10 @@
 
 use authmesh_core::WriteOptions;
 use authmesh_core::internal::{InsertOutcome, insert_with_outcome};
-use authmesh_testkit::Op;
+use authmesh_testkit::{Call, Op};
 
 use super::hanging_redis::{LONG_OUTAGE, hang_shard, key_on_healthy_shard};
-use super::pair::{Peer, Transport, pair};
+use super::pair::{Peer, Transport, channel_of, channel_of_tag, pair};
 use super::*;
 use crate::support::Testbed;
 
@@ -168,4 +168,43 @@ async fn the_first_timeout_of_a_shard_fails_no_insert_on_another_shard() {
         let (_, outcome) = tokio::join!(a.get(KEY), insert);
         assert_eq!(outcome, InsertOutcome::Stored, "{start:?}");
     }
+}
+
+/// Its invalidations go to the shard that [`hang_shard`] hangs.
+fn tag_on_hanging_shard() -> String {
+    let mut tags = (0..u32::MAX).map(|n| format!("tag-{n}"));
+    tags.find(|tag| channel_of_tag(Some(tag)) == channel_of(KEY)).unwrap()
+}
+
+async fn put_after_invalidating(peer: &Peer, tag: &str, pause: Duration) -> InsertOutcome {
+    let insert = async {
+        pass(pause).await;
+        let value = CacheValue::new("new".to_owned()).tag(tag);
+        insert_with_outcome(&peer.cache, key_on_healthy_shard().as_bytes(), value).await
+    };
+    tokio::join!(peer.cache.invalidate_tag(tag), insert).1.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_on_a_hanging_shard_fails_no_insert_on_another_shard() {
+    for transport in TRANSPORTS {
+        for pause in [MS, LONG_OUTAGE] {
+            let (_testbed, [a, b]) = pair(transport).await;
+            hang_shard(&a);
+            // Otherwise it takes over the commit.
+            hang_shard(&b);
+            let outcome = put_after_invalidating(&a, &tag_on_hanging_shard(), pause).await;
+            assert_eq!(outcome, InsertOutcome::Local, "{transport:?}, {pause:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_commit_of_a_tag_fails_the_insert_while_its_shard_responds() {
+    let (_testbed, [a, _b]) = pair(Transport::Redis).await;
+    let is_of_tag = |call: &Call| matches!(call, Call::Commit(commit) if commit.channel == channel_of(KEY));
+    a.wire.faults().when(is_of_tag).delay(500 * MS);
+
+    let outcome = put_after_invalidating(&a, &tag_on_hanging_shard(), MS).await;
+    assert_eq!(outcome, InsertOutcome::Failed);
 }

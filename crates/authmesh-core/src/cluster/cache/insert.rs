@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_proto::fill::FillConfig;
-use authmesh_proto::ident::{EntryName, Epoch, Nonce};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
 use authmesh_proto::statement::StatementBody;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::{CacheError, RevokeError};
-use crate::cluster::node::{COMMIT_WAIT, CatchUp};
+use crate::cluster::node::{COMMIT_WAIT, CatchUp, any_name_in};
 use crate::ports::{BoxFuture, LeaseOutcome, PortError};
 
 const LOCK_TTL: Duration = FillConfig::DEFAULT.lock_ttl;
@@ -23,7 +23,7 @@ pub enum InsertOutcome {
     Stored,
     /// A concurrent write has replaced the value, or holds its key.
     Superseded,
-    /// Only this node has the value, because Redis is known to be down or takes no such value.
+    /// Only this node has the value, because Redis is known to be down, fails for a tag, or takes no such value.
     Local,
     /// The other nodes may lack the value, although Redis is not known to be down. Another try may succeed.
     Failed,
@@ -67,7 +67,7 @@ impl CacheState {
         let node = &self.node;
         let is_in_log = self.invalidate_through_log(name).await?;
         // Another node's earlier invalidation must not delete the new value either.
-        let is_caught_up = CatchUp::begin(node).await_positions(&name, &value.tags).await;
+        let lagging_channel = CatchUp::begin(node).find_lagging_channel(&name, &value.tags).await;
 
         let captured = self.capture();
         let written = self.write_to_l2(name, &captured, value, is_in_log).await;
@@ -77,18 +77,32 @@ impl CacheState {
         }
         self.keep_in_l1(&name, captured.version, value);
 
-        if !node.ports.has_log || (written == L2Write::Stored && is_in_log && is_caught_up) {
+        let is_stored = written == L2Write::Stored && is_in_log;
+        if !node.ports.has_log || (is_stored && lagging_channel.is_none()) {
             return Ok(InsertOutcome::Stored);
         }
         if !self.namespace.l2 || (is_in_log && !value.fits_l2()) {
             return Ok(InsertOutcome::Local);
         }
+
         self.counters.unshared.add();
-        Ok(if node.is_redis_down(name.slot().channel) {
+        let is_outage = match lagging_channel {
+            // The key's shard has done its part, but no other node can use the value while a tag's shard fails.
+            Some(channel) if is_stored => !self.has_readable_log(channel).await,
+            _ => node.is_redis_down(name.slot().channel),
+        };
+        Ok(if is_outage {
             InsertOutcome::Local
         } else {
             InsertOutcome::Failed
         })
+    }
+
+    async fn has_readable_log(&self, channel: ChannelId) -> bool {
+        let node = &self.node;
+        let name = any_name_in(channel);
+        let read = node.ports.store.read(name);
+        !node.is_redis_down(channel) && node.call_l2_unless_down("read", name, read).await.is_some()
     }
 
     /// Returns whether the invalidation has reached the log in time. Its commit deletes the value that L2 has then.

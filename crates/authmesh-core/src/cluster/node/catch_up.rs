@@ -53,12 +53,17 @@ impl<'a> CatchUp<'a> {
 
     /// Waits for the log entries of all known invalidations of a key and its tags. Returns whether they have arrived.
     pub(crate) async fn await_positions(&mut self, name: &EntryName, tags: &[ScopeId]) -> bool {
+        self.find_lagging_channel(name, tags).await.is_none()
+    }
+
+    /// Like [`Self::await_positions`], but returns the first channel whose entries have not arrived.
+    pub(crate) async fn find_lagging_channel(&mut self, name: &EntryName, tags: &[ScopeId]) -> Option<ChannelId> {
         let key = (InvalidationTarget::Entry(*name), name.slot());
         let tags = tags.iter().map(|tag| (InvalidationTarget::Tag(*tag), tag.slot()));
         for (target, slot) in tags.chain([key]) {
             while self.node.machine().awaits_position(target) {
                 if !self.pause(slot.channel).await {
-                    return false;
+                    return Some(slot.channel);
                 }
             }
         }
@@ -66,9 +71,9 @@ impl<'a> CatchUp<'a> {
         let channel = name.slot().channel;
         while self.node.machine().awaits_flush(channel) {
             if !self.pause(channel).await {
-                return false;
+                return Some(channel);
             }
         }
-        true
+        None
     }
 }
