@@ -1,10 +1,12 @@
 //! The task that moves bytes between the sockets and the engine, and runs timers and DNS lookups. It receives the
 //! node's commands, and sends it events.
 
+mod responses;
 mod seeds;
 mod sockets;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,13 +16,14 @@ use authmesh_proto::gossip::Seeds;
 use authmesh_proto::time::Moment;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::datagram::{MAX_DATAGRAM_BYTES, TARGET_RESPONSE_BYTES};
-use crate::engine::{Engine, Event, RESPONSE_TIMEOUT};
+use crate::engine::{Engine, Event};
 use crate::packet_filter::PacketFilter;
 use crate::stream::{self, Acceptor, StreamLimits};
 
+use responses::{PendingResponses, Response};
 pub(crate) use seeds::look_up;
 pub(crate) use sockets::{Sockets, connect, local_ip_for};
 
@@ -28,8 +31,8 @@ pub(crate) const COMMAND_QUEUE_SIZE: usize = 1024;
 pub(crate) const EVENT_QUEUE_SIZE: usize = 1024;
 /// How many datagrams to process before the loop checks its other inputs.
 const RECEIVE_BATCH: usize = 256;
-/// Incoming requests are dropped while this many tasks run for requests, TCP connections and DNS lookups.
-const MAX_TASKS: usize = 512;
+/// The same for commands. The responses to these requests must fit the socket's buffer.
+const COMMAND_BATCH: usize = 16;
 /// How often to look up the seeds while the node knows at most [`FEW_MEMBERS`] members.
 const SMALL_CLUSTER_LOOKUP_INTERVAL: Duration = Duration::from_secs(30);
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(300);
@@ -57,12 +60,6 @@ pub(crate) enum Command {
 
 #[derive(Debug)]
 enum TaskOutput {
-    /// The node's response to another member's request.
-    Response {
-        to: SocketAddr,
-        number: u64,
-        response: Vec<u8>,
-    },
     /// The addresses of each seed, by the seed's index.
     SeedAddresses(Vec<(usize, Vec<SocketAddr>)>),
     /// It is time to send the second leave message.
@@ -88,6 +85,7 @@ enum Wakeup {
     Command(Option<Command>),
     TcpConnection(std::io::Result<(tokio::net::TcpStream, SocketAddr)>),
     Task(TaskOutput),
+    Responses(Vec<Response>),
     EventQueueHasRoom,
     Datagram,
     Timer,
@@ -99,6 +97,9 @@ impl Driver {
     pub(crate) async fn run(mut self) {
         let limits = StreamLimits::default();
         let mut tasks = JoinSet::new();
+        let mut responses = PendingResponses::default();
+        let mut timer = pin!(sleep(Duration::ZERO));
+        let mut timer_at = Moment::ORIGIN;
         let mut look_up_at = now();
         let mut is_resolving = false;
         let mut accept_resumes_at = Moment::ORIGIN; // Time zero, so accepting starts at once.
@@ -112,7 +113,8 @@ impl Driver {
                 tasks.spawn(async move { TaskOutput::SeedAddresses(look_up(&seeds).await) });
             }
 
-            if !self.deliver_events(&mut tasks) {
+            responses.remove_expired(now());
+            if !self.deliver_events(&mut responses) {
                 return;
             }
             self.transmit();
@@ -128,28 +130,37 @@ impl Driver {
             if !is_accepting {
                 wake_at = wake_at.min(accept_resumes_at);
             }
-            let wait = wake_at.since(now());
+            // Setting a timer can wake the runtime's other threads.
+            if std::mem::replace(&mut timer_at, wake_at) != wake_at || timer.is_elapsed() {
+                timer.set(sleep(wake_at.since(now())));
+            }
 
             let wakeup = tokio::select! {
                 command = self.commands.recv() => Wakeup::Command(command),
                 result = tasks.join_next(), if !tasks.is_empty() => {
                     Wakeup::Task(result.and_then(Result::ok).unwrap_or(TaskOutput::Nothing))
                 }
+                ready = responses.ready() => Wakeup::Responses(ready),
                 _ = self.acceptor.events.reserve(), if self.engine.has_events() => Wakeup::EventQueueHasRoom,
                 () = self.acceptor.events.closed() => Wakeup::EventQueueClosed,
                 accepted = self.sockets.tcp.accept(), if is_accepting => Wakeup::TcpConnection(accepted),
                 _ = self.sockets.udp.readable() => Wakeup::Datagram,
-                () = sleep(wait) => Wakeup::Timer,
+                () = &mut timer => Wakeup::Timer,
             };
 
             match wakeup {
-                Wakeup::Command(Some(command)) => self.handle_command(command, &mut tasks),
+                Wakeup::Command(Some(command)) => {
+                    self.handle_command(command, &mut tasks);
+                    self.handle_queued_commands(&mut tasks);
+                }
                 Wakeup::Command(None) | Wakeup::EventQueueClosed => return,
                 Wakeup::TcpConnection(Ok((tcp, from))) => self.serve_tcp(tcp, from, &limits, &mut tasks),
                 // The process has probably run out of file descriptors, so an immediate retry would fail too.
                 Wakeup::TcpConnection(Err(_)) => accept_resumes_at = now().plus(ACCEPT_RETRY_DELAY),
-                Wakeup::Task(TaskOutput::Response { to, number, response }) => {
-                    self.engine.respond(to, number, &response, now())
+                Wakeup::Responses(ready) => {
+                    for Response { to, number, bytes } in ready {
+                        self.engine.respond(to, number, &bytes, now());
+                    }
                 }
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
@@ -211,6 +222,14 @@ impl Driver {
         is_resolved
     }
 
+    /// A push has a command for each member.
+    fn handle_queued_commands(&mut self, tasks: &mut JoinSet<TaskOutput>) {
+        for _ in 0..COMMAND_BATCH {
+            let Ok(command) = self.commands.try_recv() else { return };
+            self.handle_command(command, tasks);
+        }
+    }
+
     fn handle_command(&mut self, command: Command, tasks: &mut JoinSet<TaskOutput>) {
         match command {
             Command::Broadcast(item) => {
@@ -234,7 +253,7 @@ impl Driver {
 
     /// Passes events to the node while its queue has space. Returns `false` if the node has closed the queue, or
     /// reads too slowly.
-    fn deliver_events(&mut self, tasks: &mut JoinSet<TaskOutput>) -> bool {
+    fn deliver_events(&mut self, responses: &mut PendingResponses) -> bool {
         while self.engine.has_events() {
             let permit = match self.acceptor.events.try_reserve() {
                 Ok(permit) => permit,
@@ -251,19 +270,10 @@ impl Driver {
                 // This node's timers ran late by `lag`.
                 Event::Slow(lag) => GossipEvent::Slow(lag),
                 Event::Request { from, number, request } => {
-                    if tasks.len() >= MAX_TASKS {
+                    let Some(response_sender) = responses.add(from.address, number, now()) else {
                         self.acceptor.counters.dropped.increment();
                         continue;
-                    }
-
-                    let (response_sender, receiver) = oneshot::channel();
-                    let to = from.address;
-                    tasks.spawn(async move {
-                        match timeout(RESPONSE_TIMEOUT, receiver).await {
-                            Ok(Ok(response)) => TaskOutput::Response { to, number, response },
-                            _ => TaskOutput::Nothing,
-                        }
-                    });
+                    };
                     GossipEvent::Asked(GossipRequest {
                         from,
                         request,
