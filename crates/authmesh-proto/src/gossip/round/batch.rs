@@ -41,6 +41,10 @@ impl Batch {
         self.ids.is_empty()
     }
 
+    pub(super) fn contains(&self, id: &StatementId) -> bool {
+        self.ids.contains(id)
+    }
+
     pub(in crate::gossip) const fn due_at(&self, is_polling_slowly: bool) -> Moment {
         if self.is_empty() {
             Moment::NEVER

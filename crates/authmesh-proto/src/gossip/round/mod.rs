@@ -40,11 +40,11 @@ impl Gossip {
         self.update_pace(now);
         self.next_round = now.plus(self.config.period);
 
-        let mut targets = self.missing_confirmers(now);
+        let mut targets = self.missing_confirmers(now, |id| !self.is_on_its_way(now, id));
         match self.pace {
             Pace::Slow { next_poll } => {
                 // Slow polling needs no timer: each renewal of the lease by Redis starts a round if a poll is due.
-                if targets.is_empty() {
+                if self.missing_confirmers(now, |_| true).is_empty() {
                     self.next_round = Moment::NEVER;
                 }
                 if now >= next_poll {
@@ -165,15 +165,16 @@ impl Gossip {
     }
 
     /// The members that have not confirmed some statement in `awaited`, which maps each statement that a caller waits
-    /// for to the members that have confirmed it.
-    fn missing_confirmers(&self, now: Moment) -> BTreeSet<Origin> {
-        if self.awaited.is_empty() {
+    /// for to the members that have confirmed it. Only the statements count that `filter` accepts.
+    fn missing_confirmers(&self, now: Moment, filter: impl Fn(&StatementId) -> bool) -> BTreeSet<Origin> {
+        let confirmers: Vec<_> = self.awaited.iter().filter(|(id, _)| filter(id)).collect();
+        if confirmers.is_empty() {
             return BTreeSet::new();
         }
 
         self.view
             .iter()
-            .filter(|(origin, _)| self.awaited.values().any(|confirmed| !confirmed.contains(origin)))
+            .filter(|(origin, _)| confirmers.iter().any(|(_, confirmed)| !confirmed.contains(origin)))
             .filter(|(_, member)| !member.address.is_empty() && (member.is_up || now >= member.next_poll))
             .map(|(origin, _)| *origin)
             .collect()

@@ -104,6 +104,14 @@ impl Gossip {
         self.next_round = self.next_round.min(now.plus(self.config.period));
     }
 
+    /// Whether an invalidation waits for its batch or has just been pushed, so that a round need not repeat it.
+    pub(super) fn is_on_its_way(&self, now: Moment, id: &StatementId) -> bool {
+        let is_recent_push = |deferred: &DeferredBroadcast| now < deferred.due && deferred.ids.contains(id);
+        self.is_polling_slowly()
+            && self.recent.store.is_invalidation(id)
+            && (self.batch.contains(id) || self.deferred_broadcasts.iter().any(is_recent_push))
+    }
+
     fn are_invalidations(&self, ids: &[StatementId]) -> bool {
         ids.iter().all(|id| self.recent.store.is_invalidation(id))
     }

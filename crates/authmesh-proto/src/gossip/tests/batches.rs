@@ -48,6 +48,31 @@ fn a_stream_of_invalidations_takes_one_push_in_100_ms() {
 }
 
 #[test]
+fn waiting_callers_cause_no_further_pushes() {
+    let mut net = quiet_pair();
+    for entry in 0..50 {
+        let id = net.invalidate_data(1, entry);
+        net.input(1, Input::Await(id));
+        net.run(10 * MS);
+        net.input(1, Input::Unawait(id));
+    }
+    net.run(MS);
+    assert_eq!((net.node(2).applied.len(), net.polls), (50, 6));
+}
+
+#[test]
+fn a_lost_push_is_repeated_while_its_caller_waits() {
+    let (mut net, id) = with_waiting_invalidation();
+    net.input(1, Input::Await(id));
+    net.broadcasts = false;
+    net.cut.insert((1, 2));
+    net.run(100 * MS);
+    net.cut.clear();
+    net.run(400 * MS);
+    assert!(net.node(1).everywhere.contains(&id));
+}
+
+#[test]
 fn a_burst_is_pushed_in_several_datagrams_and_not_broadcast() {
     let mut net = quiet_pair();
     for entry in 0..200 {
