@@ -1,14 +1,15 @@
 //! The event loop between the node's state machine and the ports.
 //!
-//! Each call that the machine requests runs in its own task, with a timeout. Data is encrypted on the way out and
+//! Each call that the machine requests runs as a job, with a timeout. Data is encrypted on the way out and
 //! decrypted on the way back. The machine's reports become log lines and counters.
 
 mod calls;
+mod jobs;
 mod pubsub_gaps;
 mod reports;
 mod tables;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use authmesh_proto::log::LogEntry;
 use authmesh_proto::node::{Action, CALL_TIMEOUT, Call, CallId, Input, Message, SharedState as _};
 use authmesh_proto::notice::{self, Notice};
 use tokio::sync::oneshot;
-use tokio::task::{Id, JoinError, JoinSet, coop};
+use tokio::task::coop;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
@@ -32,9 +33,10 @@ use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open};
 use super::redis_call::call_redis;
 use crate::base::reports::Topic;
 use crate::base::telemetry::span;
-use crate::ports::{BoxFuture, BusEvent, BusStream, GossipEvent, GossipStream};
+use crate::ports::{BusEvent, BusStream, GossipEvent, GossipStream};
 
 use calls::execute_call;
+use jobs::Jobs;
 pub(crate) use reports::keep_reporting;
 pub(crate) use tables::compare_table;
 
@@ -56,16 +58,14 @@ enum JobResult {
 
 /// `None` means that a stream has ended.
 enum Event {
-    JobEnded(Result<(Id, JobResult), JoinError>),
+    JobEnded(JobResult),
     Bus(Option<BusEvent>),
     Gossip(Option<GossipEvent>),
 }
 
 pub(crate) struct Driver {
     node: Arc<Node>,
-    jobs: JoinSet<JobResult>,
-    /// The result to use for each job if its adapter panics.
-    on_panic: HashMap<Id, JobResult>,
+    jobs: Jobs<JobResult>,
     notifications: Option<BusStream>,
     gossip: Option<GossipStream>,
     /// The response channels for pending requests from members.
@@ -81,8 +81,7 @@ impl Driver {
     pub(crate) fn new(node: Arc<Node>, gossip: Option<GossipStream>) -> Self {
         Self {
             node,
-            jobs: JoinSet::new(),
-            on_panic: HashMap::new(),
+            jobs: Jobs::new(),
             notifications: None,
             gossip,
             responders: BTreeMap::new(),
@@ -134,7 +133,7 @@ impl Driver {
     /// Cancel safe.
     async fn next_event(&mut self) -> Event {
         tokio::select! {
-            Some(result) = self.jobs.join_next_with_id(), if !self.jobs.is_empty() => Event::JobEnded(result),
+            result = self.jobs.next() => Event::JobEnded(result),
             event = next(&mut self.notifications) => Event::Bus(event),
             event = next(&mut self.gossip) => Event::Gossip(event),
         }
@@ -154,15 +153,7 @@ impl Driver {
 
     fn on_event(&mut self, event: Event) {
         match event {
-            Event::JobEnded(Ok((id, result))) => {
-                self.on_panic.remove(&id);
-                self.on_finished(result);
-            }
-            Event::JobEnded(Err(error)) => {
-                if let Some(result) = self.on_panic.remove(&error.id()) {
-                    self.on_finished(result);
-                }
-            }
+            Event::JobEnded(result) => self.on_finished(result),
             Event::Bus(event) => self.on_bus(event),
             Event::Gossip(event) => self.on_gossip(event),
         }
@@ -175,11 +166,6 @@ impl Driver {
         // Commit retries and registrations use a second clock, which keeps running if a test stops the node's clock.
         let until_retry = machine.poll_elapsed().since(node.elapsed(now));
         machine.poll_timeout().since(now.boot).min(until_retry).min(MAX_SLEEP)
-    }
-
-    fn spawn(&mut self, on_panic: JobResult, job: impl Future<Output = JobResult> + Send + 'static) {
-        let handle = self.jobs.spawn::<BoxFuture<'static, _>>(Box::pin(job));
-        self.on_panic.insert(handle.id(), on_panic);
     }
 
     fn handle(&self, input: Input) {
@@ -234,9 +220,14 @@ impl Driver {
     fn call(&mut self, id: CallId, call: Call) {
         let node = Arc::clone(&self.node);
         let span = self.span_for(&call);
+        let is_commit = matches!(call, Call::Commit { .. });
         let to_result = move |result| JobResult::Input(Box::new(Input::CallEnded(id, result)));
         let job = async move { to_result(execute_call(&node, call).await) };
-        self.spawn(to_result(None), job.instrument(span));
+        if is_commit {
+            self.jobs.run_inline(to_result(None), job.instrument(span));
+        } else {
+            self.jobs.spawn(to_result(None), job.instrument(span));
+        }
     }
 
     fn span_for(&self, call: &Call) -> Span {
@@ -289,13 +280,17 @@ impl Driver {
             JobResult::Input(Box::new(Input::Gossip(gossip::Input::Response { exchange, response })))
         };
         let job = async move { to_result(exchange(&node, &to, request, by_stream).await) };
-        self.spawn(to_result(None), job);
+        if by_stream {
+            self.jobs.spawn(to_result(None), job);
+        } else {
+            self.jobs.run_inline(to_result(None), job);
+        }
     }
 
     fn subscribe(&mut self, delay: Duration) {
         self.notifications = None;
         let node = Arc::clone(&self.node);
-        self.spawn(JobResult::Subscribed(None), async move {
+        self.jobs.spawn(JobResult::Subscribed(None), async move {
             tokio::time::sleep(delay).await;
             JobResult::Subscribed(call_redis(&node, "subscribe", node.ports.bus.subscribe_as(node.origin)).await)
         });
@@ -386,7 +381,7 @@ impl Driver {
     fn reopen_gossip(&mut self) {
         self.gossip = None;
         let node = Arc::clone(&self.node);
-        self.spawn(JobResult::GossipOpened(None), async move {
+        self.jobs.spawn(JobResult::GossipOpened(None), async move {
             tokio::time::sleep(RECONNECT_DELAY).await;
             JobResult::GossipOpened(open(&node).await)
         });
@@ -417,7 +412,12 @@ impl Driver {
                 tracing::debug!(target: TARGET, "gossip did not stop in time");
             }
         };
-        let _ = tokio::join!(forget, leave_gossip);
+        // The last pushes go before gossip stops.
+        tokio::select! {
+            biased;
+            () = self.jobs.drive() => {}
+            _ = async { tokio::join!(forget, leave_gossip) } => {}
+        }
     }
 }
 
