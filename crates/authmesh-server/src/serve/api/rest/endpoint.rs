@@ -12,7 +12,7 @@ use axum::routing::{MethodFilter, MethodRouter, on};
 use http::Method;
 
 use super::handler_types::{Input, Output, reject_body, reject_query};
-use super::openapi::{Operation, Schemas};
+use super::openapi::{Operation, Schemas, Tag};
 use super::problem::{self, Problem, ProblemKind};
 use crate::config::Role;
 
@@ -21,7 +21,9 @@ pub(crate) struct Endpoint<S> {
     /// The `operationId`, which names the method in generated clients.
     pub(crate) id: Option<&'static str>,
     pub(crate) rule: EndpointRule,
-    pub(crate) summary: &'static str,
+    pub(crate) tag: Tag,
+    /// A one-line summary, an empty line, and a paragraph.
+    pub(crate) doc_comment: &'static str,
     /// Problems besides those that the handler's extractors imply.
     pub(crate) problems: Vec<ProblemKind>,
     /// Adds the handler's request and response types to the OpenAPI document.
@@ -78,18 +80,20 @@ impl<const N: usize> From<(Role, &'static [&'static str; N])> for Permission {
     }
 }
 
-/// Builds a table of endpoints. A row is `METHOD "path" as operationId, permission, handler`, and its doc comment
-/// becomes the summary. `extra` adds to the request timeout, and `problems` lists the errors that the handler returns.
+/// Builds a table of endpoints that share a [`Tag`], which comes first. A row is `METHOD "path" as operationId,
+/// permission, handler`. Its doc comment has a one-line summary, and then a description. `extra` adds to the request
+/// timeout, and `problems` lists the errors that the handler returns.
 macro_rules! endpoints {
-    ($(
-        $(#[doc = $summary:literal])+
+    ($tag:ident: $(
+        $(#[doc = $line:literal])+
         $method:ident $path:literal $(as $id:ident)?, $permission:expr, $handler:expr $(, extra $extra:expr)? $(, problems $problems:expr)*;
     )*) => {
         vec![$(
             $crate::serve::api::rest::endpoint::Endpoint::new(
                 None$(.or(Some(stringify!($id))))?,
                 (http::Method::$method, axum::routing::MethodFilter::$method, $path),
-                concat!($($summary),+),
+                $tag,
+                concat!($($line, "\n"),+),
                 $permission,
                 $handler,
             )
@@ -105,7 +109,8 @@ impl<S: Clone + Send + Sync + 'static> Endpoint<S> {
     pub(crate) fn new<H, T, A>(
         id: Option<&'static str>,
         (method, filter, path): (Method, MethodFilter, &'static str),
-        summary: &'static str,
+        tag: Tag,
+        doc_comment: &'static str,
         permission: impl Into<Permission>,
         handler: H,
     ) -> Self
@@ -121,7 +126,8 @@ impl<S: Clone + Send + Sync + 'static> Endpoint<S> {
                 permission: permission.into(),
                 extra_timeout: Duration::ZERO,
             },
-            summary: summary.trim_start(),
+            tag,
+            doc_comment,
             problems: Vec::new(),
             describe: H::describe,
             route: reject_unread_input(on(filter, handler), H::READS_QUERY, H::READS_BODY),

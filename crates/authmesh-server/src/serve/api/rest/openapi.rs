@@ -28,6 +28,19 @@ pub(crate) struct ApiInfo {
     pub(crate) renamed: &'static [(&'static str, &'static str)],
 }
 
+/// A group of endpoints. Viewers show it as a section, and client generators make it a class or a module.
+#[derive(Clone, Copy)]
+pub(crate) struct Tag {
+    pub(crate) name: &'static str,
+    pub(crate) description: &'static str,
+}
+
+/// The group of `GET /openapi.json`, which every API has.
+pub(crate) const META: Tag = Tag {
+    name: "meta",
+    description: "The description of this API.",
+};
+
 /// Collects JSON schemas. A type may have other required fields in a request than in a response.
 pub(crate) struct Schemas {
     requests: SchemaGenerator,
@@ -136,6 +149,7 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
             "license": { "name": license, "identifier": license },
         },
         "security": [{ credential: [] }],
+        "tags": tags(endpoints),
         "paths": paths,
         "components": {
             "securitySchemes": { credential: { "type": "http", "scheme": "bearer", "description": credential_description } },
@@ -162,6 +176,18 @@ pub(crate) fn document<S>(info: &ApiInfo, endpoints: &[Endpoint<S>]) -> String {
         })
 }
 
+/// Lists each tag once, in the order of the table.
+fn tags<S>(endpoints: &[Endpoint<S>]) -> Vec<Value> {
+    let mut tags = Vec::new();
+    for Endpoint { tag, .. } in endpoints {
+        let tag = json!({ "name": tag.name, "description": tag.description });
+        if !tags.contains(&tag) {
+            tags.push(tag);
+        }
+    }
+    tags
+}
+
 fn reference(schema: &str) -> String {
     format!("{SCHEMAS_PATH}{schema}")
 }
@@ -170,12 +196,15 @@ fn describe<S>(info: &ApiInfo, endpoint: &Endpoint<S>, schemas: &mut Schemas) ->
     let mut operation = Operation::default();
     (endpoint.describe)(&mut operation, schemas);
 
-    let mut object = json!({ "summary": endpoint.summary });
+    let (summary, paragraph) = endpoint.doc_comment.split_once("\n\n").unwrap_or_default();
+    let requirement = (info.describe_permission)(&endpoint.rule.permission).unwrap_or_default();
+    let mut object = json!({
+        "tags": [endpoint.tag.name],
+        "summary": summary.trim(),
+        "description": plain_text(&format!("{} {requirement}", paragraph.trim())),
+    });
     if let Some(id) = endpoint.id {
         object["operationId"] = id.into();
-    }
-    if let Some(requirement) = (info.describe_permission)(&endpoint.rule.permission) {
-        object["description"] = requirement.into();
     }
 
     for parameter in &mut operation.parameters {

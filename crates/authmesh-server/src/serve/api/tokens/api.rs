@@ -28,7 +28,7 @@ use crate::config::Role;
 use crate::serve::Limits;
 use crate::serve::api::rest::endpoint::{Endpoint, EndpointRules, endpoints};
 use crate::serve::api::rest::handler_types::{CreatedJson, Input, JsonBody, OpenApiJson, Params, PathParam};
-use crate::serve::api::rest::openapi;
+use crate::serve::api::rest::openapi::{self, META, Tag};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
@@ -92,6 +92,15 @@ const API_INFO: openapi::ApiInfo = openapi::ApiInfo {
     renamed: &[],
 };
 
+const RECORDS: Tag = Tag {
+    name: "tokens",
+    description: "Manage the records of API keys, sessions, links and codes.",
+};
+const EXCHANGE: Tag = Tag {
+    name: "sign-in",
+    description: "Redeem links, codes and refresh tokens, and sign access tokens.",
+};
+
 pub(crate) static DOCUMENT: LazyLock<String> = LazyLock::new(|| openapi::document(&API_INFO, &service_endpoints()));
 
 async fn openapi() -> OpenApiJson {
@@ -103,21 +112,31 @@ where
     TokensState: FromRef<S>,
 {
     endpoints! {
+        RECORDS:
+
+        /// Create a token
+        ///
         /// Creates an API key, a session, a one-time link or a one-time code. A service needs the scope `tokens:issue`;
         /// for links and codes, `tokens:link` is enough. A service also needs `tokens:end` if `ends` is set to anything
         /// other than `session`.
         POST "/v1/tokens" as create_token, (Role::Admin, LINK_SCOPES), create,
             problems [problem::BAD_VALUE, problem::TOO_MANY_TOKENS, problem::STORE_UNAVAILABLE];
 
-        /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner. A
-        /// service cannot revoke API keys with `tokens:` scopes in this way.
+        /// Revoke an owner's tokens
+        ///
+        /// Revokes all of an owner's tokens of one kind. Without `kind`, deletes all data about the owner. A service
+        /// cannot revoke API keys with `tokens:` scopes in this way.
         DELETE "/v1/tokens" as end_tokens, (Role::Admin, REVOKE_SCOPES), revoke_all,
             problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
+        /// Get a token's record
+        ///
         /// Returns a token's record, without the token's secret value.
         GET "/v1/tokens/{id}" as get_token, (Role::Read, &["read"]), show,
             problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
+        /// Revoke a token
+        ///
         /// Revokes a token. Revoking a session also revokes its access tokens.
         DELETE "/v1/tokens/{id}" as end_token, (Role::Revoke, REVOKE_SCOPES), revoke,
             problems [problem::TOKEN_NOT_FOUND, problem::STORE_UNAVAILABLE];
@@ -125,33 +144,54 @@ where
 }
 
 fn service_endpoints() -> Vec<Endpoint<TokensState>> {
-    let extra_endpoints = endpoints! {
+    let record_endpoints = endpoints! {
+        RECORDS:
+
+        /// List tokens
+        ///
         /// Lists up to 1,000 of an owner's tokens, newest first, without their secret values.
         GET "/v1/tokens" as list_tokens, &["read"], list, problems [problem::STORE_UNAVAILABLE];
+    };
+    let exchange_endpoints = endpoints! {
+        EXCHANGE:
 
+        /// Check a link or a refresh token
+        ///
         /// Checks whether a link is valid, without consuming it. Call this endpoint from the page that the link opens.
         /// Without `purpose`, returns the session of a refresh token without exchanging the token. That requires the
         /// scope `tokens:issue`. A reused refresh token revokes its session, as in a refresh.
         POST "/v1/tokens/peek" as peek, LINK_SCOPES, peek,
             problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
+        /// Consume a link or a code
+        ///
         /// Consumes a link or a code, and revokes all other links and codes with the same owner and purpose. If several
         /// calls are concurrent, only one succeeds.
         POST "/v1/tokens/consume" as consume, LINK_SCOPES, consume,
             problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
+        /// Refresh a session
+        ///
         /// Exchanges a refresh token for a new one, and signs an access token if the session was given `access`. If you
         /// receive no response, retry with the same token.
         POST "/v1/tokens/refresh" as refresh, ISSUE_SCOPES, refresh,
             problems [problem::BAD_VALUE, problem::TOKEN_REFUSED, problem::STORE_UNAVAILABLE];
 
+        /// Sign an access token
+        ///
         /// Signs an access token (JWT) for any subject.
         POST "/v1/sign" as sign, &["sign"], sign, problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
+    };
+    let meta_endpoints = endpoints! {
+        META:
 
+        /// Get this document
+        ///
         /// Returns this OpenAPI document.
         GET "/openapi.json" as openapi, &[], openapi;
     };
-    shared_endpoints().into_iter().chain(extra_endpoints).collect()
+    let groups = [shared_endpoints(), record_endpoints, exchange_endpoints, meta_endpoints];
+    groups.into_iter().flatten().collect()
 }
 
 /// The router of the listener for services, which checks their API keys.
@@ -168,21 +208,31 @@ where
     TokensState: FromRef<S>,
 {
     let extra_endpoints = endpoints! {
+        RECORDS:
+
+        /// List tokens
+        ///
         /// With `owner`, lists up to 1,000 of that owner's tokens, newest first. With `unused_seconds`, lists the
         /// unused tokens of all owners. Secret values are never included.
         GET "/v1/tokens" as list_tokens, Role::Read, list_or_unused, problems [problem::STORE_UNAVAILABLE];
 
+        /// Import API keys
+        ///
         /// Imports API keys from another system by their SHA-256 hashes. Keys that are already present are not changed.
         /// The response lists those that differ from their records. If some keys are invalid, the others are imported,
         /// and the response is 400 with the index (`at`) and the `reason` of each invalid key in `rejected`.
         POST "/v1/tokens/import" as import_api_keys, Role::Admin, import,
             problems [problem::BAD_VALUE, problem::STORE_UNAVAILABLE];
 
+        /// Rotate the signing key
+        ///
         /// Rotates the signing key. The new key starts to sign after 6 minutes, when services that cache the JWKS have
         /// had time to fetch it.
         POST "/v1/tokens/rotate" as rotate_signing_key, Role::Admin, rotate,
             problems [problem::KEY_NOT_FOUND, problem::STORE_UNAVAILABLE];
 
+        /// Secure a restored table
+        ///
         /// Secures a token table after it was restored from a backup. Replaces all signing keys, and revokes all
         /// sessions, links and codes.
         POST "/v1/tokens/restored" as restored_tokens, Role::Admin, restore,

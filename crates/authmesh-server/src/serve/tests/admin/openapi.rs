@@ -147,11 +147,11 @@ fn operations_keep_their_names_and_roles() {
             panic!("{operation}");
         };
         let found = &document["paths"][path][method.to_lowercase()];
-        let expected = (json!(id), json!(format!("Role: `{role}`.")));
-        assert_eq!(
-            (found["operationId"].clone(), found["description"].clone()),
-            expected,
-            "{operation}"
+        assert_eq!(found["operationId"], id, "{operation}");
+        let description = found["description"].as_str().unwrap();
+        assert!(
+            description.ends_with(&format!(" Role: `{role}`.")),
+            "{operation}: {description}"
         );
     }
 }

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use authmesh_tower::rejection::problem_types;
 use serde_json::Value;
 
-use crate::manual::{cell, check_generated, check_generated_part, pages};
+use crate::manual::{cell, check, check_generated, check_generated_part, pages};
 use crate::serve::api::admin::DOCUMENT;
 use crate::serve::api::rest::problem;
+use crate::serve::api::tokens;
 use crate::serve::base::problems::SERVER_PROBLEM_KINDS;
 
 #[test]
@@ -88,12 +89,14 @@ fn fields<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
 #[test]
 fn reference_of_the_admin_api_is_up_to_date() {
     let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
+    check("reference/admin-api.json", |_| format!("{document:#}\n"));
+
     let mut page = "## Admin API\n\nThe admin API is for operators, and for services that sign users out. It listens \
                     on `admin.listen`. Authenticate with the admin token (`admin.token_file` or `AUTHMESH_ADMIN_TOKEN`) or \
                     with [an operator's credential](../run/monitoring.md#operators-and-roles). [Revoke \
                     tokens](../sign-out/revoke.md) shows a complete request.\n\nEach endpoint below lists the minimum role \
                     that it requires. Fields belong in the JSON body unless they are marked as query or path \
-                    parameters.\n\n"
+                    parameters. [The OpenAPI document](admin-api.json) also describes the responses.\n\n"
         .to_owned();
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations
@@ -102,13 +105,9 @@ fn reference_of_the_admin_api_is_up_to_date() {
             .iter()
             .filter(|(_, one)| one["responses"].is_object())
         {
-            let summary = cell(operation["summary"].as_str().unwrap());
-            let summary = summary.trim_end_matches('.');
-            let role = operation["description"].as_str().unwrap_or_default();
-            let about = format!("{summary}. {role}");
-            writeln!(page, "### `{} {path}`\n\n{}\n", method.to_uppercase(), about.trim()).unwrap();
-            let mut rows = String::new();
             let about = |value: &Value| cell(value["description"].as_str().unwrap_or_default());
+            writeln!(page, "### `{} {path}`\n\n{}\n", method.to_uppercase(), about(operation)).unwrap();
+            let mut rows = String::new();
             let parameters = [&operations["parameters"], &operation["parameters"]];
             for parameter in parameters.into_iter().filter_map(Value::as_array).flatten() {
                 let parameter = resolve(&document, parameter);
@@ -133,6 +132,20 @@ fn reference_of_the_admin_api_is_up_to_date() {
         }
     }
     check_generated_part("reference/http-api.md", &page);
+}
+
+/// Viewers show a summary beside its path, and cut a long one off.
+#[test]
+fn every_operation_has_a_short_summary() {
+    for document in [&*DOCUMENT, &*tokens::DOCUMENT] {
+        let document: Value = serde_json::from_str(document).unwrap();
+        for (path, operations) in document["paths"].as_object().unwrap() {
+            for (method, operation) in operations.as_object().unwrap() {
+                let summary = operation["summary"].as_str().unwrap();
+                assert!((1..=50).contains(&summary.len()), "{method} {path}: {summary:?}");
+            }
+        }
+    }
 }
 
 #[test]

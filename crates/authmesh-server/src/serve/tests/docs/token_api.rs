@@ -92,8 +92,8 @@ fn field_table(heading: &str, schema: &Value, omitted: &[&str]) -> String {
 }
 
 fn endpoint_section(method: &str, path: &str, operation: &Value) -> String {
-    let about = format!("{} {}", text(&operation["summary"]), text(&operation["description"]));
-    let mut section = format!("### `{} {path}`\n\n{}\n\n", method.to_uppercase(), about.trim());
+    let about = text(&operation["description"]);
+    let mut section = format!("### `{} {path}`\n\n{about}\n\n", method.to_uppercase());
     let query = elements(&operation["parameters"]).filter(|parameter| parameter["in"] == "query");
     let rows = query.map(|one| {
         row(
