@@ -12,7 +12,13 @@ concurrency:
 env:
   CARGO_INCREMENTAL: "0"
 jobs:
-  ci:
+  linux:
+    strategy:
+      # One run then shows everything that fails.
+      fail-fast: false
+      matrix:
+        phase: [test, lint, integration]
+    name: ${{ matrix.phase }}
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
@@ -30,9 +36,9 @@ jobs:
             target/CACHEDIR.TAG
             target/debug
             target/tools/go-cache
-          key: ${{ runner.os }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
+          key: ${{ runner.os }}-${{ matrix.phase }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       # Installing missing programs and creating network namespaces needs root. The runner's conda installs Helm and Traefik.
-      - run: sudo -E env "PATH=$PATH:$CONDA/condabin" .ci/run
+      - run: sudo -E env "PATH=$PATH:$CONDA/condabin" .ci/run ${{ matrix.phase }}
       # The cache is saved without root.
       - run: sudo chown -R "$(id -u)" target ~/.cargo
 

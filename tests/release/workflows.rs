@@ -11,7 +11,9 @@ use authmesh_test_support::tools;
 #[test]
 fn actionlint_accepts_the_workflows() {
     let workflows = files(&root().join(".github/workflows"));
-    assert!(read(".github/workflows/ci.yml").contains(" .ci/run\n"));
+    let ci = read(".github/workflows/ci.yml");
+    assert!(ci.contains(" .ci/run ${{ matrix.phase }}\n"));
+    assert!(ci.contains(" phase: [test, lint, integration]\n"));
     run(command(tools::conda("actionlint")).args(workflows).current_dir(root()));
 }
 

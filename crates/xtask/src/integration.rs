@@ -4,11 +4,13 @@
 use std::cmp::Reverse;
 use std::panic::resume_unwind;
 use std::sync::mpsc;
+use std::time::Instant;
 use std::{iter, thread};
 
 use crate::artifacts::{BuildArtifacts, Program};
 use crate::steps::Outcome;
 use crate::suite::{self, RunOptions, TestSelection};
+use crate::times::Times;
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, instructions};
@@ -35,7 +37,9 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
     if selection.clippy {
         tools.compile_with_clippy(workspace)?;
     }
+    let started = Instant::now();
     let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
+    let built = Instant::now();
     let run_options = RunOptions {
         filter: selection.filter.as_deref(),
         ignored: false,
@@ -71,5 +75,12 @@ pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Ex
         }
         counts.add_check("instructions of a hit", outcome);
     }
+
+    let times = Times {
+        compiling: built - started,
+        overlaps: false,
+        testing: built.elapsed(),
+    };
+    times.report("integration", selection.times.as_deref())?;
     Ok(suite::conclude("integration", &counts, !selection.no_skip))
 }

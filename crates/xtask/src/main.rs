@@ -5,6 +5,7 @@
 //! | [`mod@test`], [`integration`] | run the quick tests; run the tests that need external programs such as nginx |
 //! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
 //! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
+//! | [`times`] | reports the time of compiling and of testing |
 //! | [`clients`] | runs the tests of the packages for Python, Node.js and Go |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
@@ -75,6 +76,7 @@ mod steps;
 mod suite;
 mod table;
 mod test;
+mod times;
 mod tools;
 mod watchdog;
 mod workspace;

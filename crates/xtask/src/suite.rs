@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -33,6 +33,9 @@ pub(crate) struct TestSelection {
     /// Compile with clippy. Without a filter, `test` then also builds all other targets, and fails on any warning.
     #[arg(long)]
     pub(crate) clippy: bool,
+    /// Also append the time of compiling and of testing to this file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) times: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]

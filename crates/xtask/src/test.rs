@@ -3,12 +3,14 @@
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::mpsc;
 use std::thread;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 
 use crate::artifacts::{BuildArtifacts, Program};
 use crate::libtest::Counts;
 use crate::suite::{self, RunOptions, TestSelection};
+use crate::times::Times;
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, clients, clippy};
@@ -45,6 +47,7 @@ impl TestOptions {
                 filter: None,
                 no_skip: true,
                 clippy: false,
+                times: None,
             },
             package: None,
             only_rust: true,
@@ -94,18 +97,19 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     let mut build_result = Ok(());
     let mut lint_result = None;
     let mut client_counts = Counts::default();
+    let started = Instant::now();
+    let mut compiling = Duration::ZERO;
     let counts = thread::scope(|scope| {
         scope.spawn(|| {
             // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
             let start_test = move |program: &Program| drop(sender.send(program.clone()));
             build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
-            if build_result.is_err() || !options.selects_all() {
-                return;
-            }
-            if options.selection.clippy {
+            let checks_all = build_result.is_ok() && options.selects_all();
+            if checks_all && options.selection.clippy {
                 lint_result = Some(clippy::build(workspace, &tools));
             }
-            if !options.only_rust {
+            compiling = started.elapsed();
+            if checks_all && !options.only_rust {
                 client_counts = clients::run_quick_tests(workspace, &tools);
             }
         });
@@ -118,6 +122,13 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     });
     build_result?;
     let mut counts = counts?;
+    let times = Times {
+        compiling,
+        overlaps: true,
+        testing: started.elapsed().saturating_sub(compiling),
+    };
+    times.report("test", options.selection.times.as_deref())?;
+
     counts.add(client_counts);
     if let Some(result) = lint_result {
         counts.add_check("clippy", result.into());
