@@ -1,4 +1,4 @@
-//! Every code block of the manual has a test, and every test that a page names exists.
+//! Every code block of the manual has a test, every test that a page names exists, and the README quotes its sources.
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -79,6 +79,38 @@ fn every_page_is_in_the_menu() {
     let mut unlisted = docs();
     unlisted.retain(|page| !menu.contains(&format!("]({})", page.trim_start_matches("docs/"))));
     assert_eq!(unlisted, ["docs/SUMMARY.md"]);
+}
+
+/// The first number after `label` in a page.
+fn figure_after(page: &str, label: &str) -> f64 {
+    let text = read(page);
+    let (_, rest) = text
+        .split_once(label)
+        .unwrap_or_else(|| panic!("{page} lacks {label:?}"));
+    let mut numbers = rest.split(|letter: char| !letter.is_ascii_digit() && letter != '.');
+    numbers.find_map(|number| number.parse().ok()).unwrap()
+}
+
+#[test]
+fn readme_quotes_the_measured_figures() {
+    let benchmark = |row| figure_after("docs/benchmarks.md", row);
+    let added_percent = |row| ((benchmark(row) - 1.0) * 100.0).round();
+    let hit = benchmark("| **authmesh**, `verify` |");
+    let signature = benchmark("| jsonwebtoken, RS256 |");
+    let package = added_percent("| **authmesh middleware, 90 % hits** |");
+    let library = added_percent("| PyJWT, jose or golang-jwt without a cache |");
+    let revocation = figure_after("chaos/report.md", "from the request to the last node, median");
+
+    let readme = read("README.md");
+    for quote in [
+        format!("takes {hit} µs"),
+        format!("against {signature} µs"),
+        format!("authmesh adds {package} %"),
+        format!("PyJWT adds {library} %"),
+        format!("a median of {revocation} ms"),
+    ] {
+        assert!(readme.contains(&quote), "README.md must say {quote:?}");
+    }
 }
 
 /// Cargo finds the crates and features that the pages tell readers to add, in a project beside the clone.

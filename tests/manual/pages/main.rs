@@ -39,15 +39,15 @@ const GREETING: &str =
 async fn readme_signs_a_user_out_on_three_nodes() {
     let paste = r#"echo pasting; eval "$(sed -n '/^Try it/,/^$/s/^  //p' "$WORLD/servers.log")""#;
     let printed = Reader::new("readme_signs_a_user_out_on_three_nodes")
-        .follow("README.md")
-        .run(GREETING)
+        .follow_with("README.md", &[("TOKEN=$(curl", GREETING)])
         .run(paste)
         .printed()
         .await;
     assert_order(
-        &printed,
+        &printed.replace('\r', ""),
         &[
             "3 nodes",
+            &block("README.md", "HTTP/1.1 200 OK").text,
             "pasting",
             "200 OK",
             r#""state":"committed""#,
