@@ -12,7 +12,7 @@ use authmesh_actix::{
 };
 use authmesh_core::{AuthMesh, Subject};
 use authmesh_test_support::guesses::{self, Reply};
-use authmesh_testkit::{TestIssuer, forge, with_deadline};
+use authmesh_testkit::{TestIssuer, eventually, forge, with_deadline};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::json;
@@ -295,9 +295,7 @@ async fn a_disconnect_during_a_key_fetch_does_not_affect_others() {
     let bearer = format!("Bearer {token}");
     let before = issuer.requests();
     let stream = guesses::send(server.0, "GET /", &[("authorization", &bearer)]).await;
-    while issuer.requests() == before {
-        tokio::time::sleep(std::time::Duration::from_millis(2)).await;
-    }
+    eventually("the key fetch begins", || async { issuer.requests() > before }).await;
     drop(stream);
     hanging.lift();
     assert_eq!(server.get("/", &token).await.body, "in");

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use authmesh_core::{AuthMesh, KeyPolicy, KeyRing, Rules, VerifyError};
 use authmesh_oidc::{HttpClient, HttpKeySource};
-use authmesh_test_support::forge;
 use authmesh_test_support::mock_provider::{AUDIENCE, Edge, Endpoint, MockBehavior, MockProvider};
+use authmesh_test_support::{eventually, forge};
 use serde_json::json;
 
 /// Timeout, long enough for busy machines.
@@ -113,8 +113,8 @@ async fn floods_of_unknown_keys_do_not_delay_rotations() {
             }
         }
     });
-    // By now, the flood has exhausted the budget.
-    tokio::time::sleep(policy.unknown_kid_period).await;
+    let is_exhausted = async || idp.jwks_requests() - before >= u64::from(policy.unknown_kid_burst);
+    eventually("the flood exhausts the budget", is_exhausted).await;
     idp.rotate(true);
     let rotated = idp.token("alice");
     // The token must be accepted during the flood.

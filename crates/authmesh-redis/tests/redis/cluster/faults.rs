@@ -1,5 +1,6 @@
 //! Commits and reads while nodes of the cluster die, freeze, change roles and move slots.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use authmesh_core::ports::{Bus, BusEvent, Commit, LeaseOutcome, Log, Members, PortError, Store};
@@ -113,26 +114,32 @@ async fn a_promotion_under_load_appends_every_commit_once() {
     let adapter = adapter(config(&cluster).log_entries(100_000)).await;
     commit_ok(&adapter, invalidation(1)).await;
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
-    let load = {
-        let adapter = adapter.clone();
-        tokio::spawn(async move {
-            let mut done = Vec::new();
-            let until = Instant::now() + Duration::from_secs(3);
-            let mut unknown_outcomes = 0;
-            while Instant::now() < until {
-                match adapter.commit(invalidation(3)).await {
-                    Ok(committed) => done.push(committed.entry.head.position),
-                    Err(PortError::Unknown(_)) => unknown_outcomes += 1,
-                    Err(_) => {}
-                }
+    let (commits, stop) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let load = async {
+        let mut done = Vec::new();
+        let mut unknown_outcomes = 0;
+        while !stop.load(Ordering::Acquire) {
+            match adapter.commit(invalidation(3)).await {
+                Ok(committed) => done.push(committed.entry.head.position),
+                Err(PortError::Unknown(_)) => unknown_outcomes += 1,
+                Err(_) => tokio::task::yield_now().await,
             }
-            (done, unknown_outcomes)
-        })
+            commits.store(done.len(), Ordering::Release);
+        }
+        (done, unknown_outcomes)
     };
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    cluster.failover(replica, false).await;
-    let (done, unknown_outcomes) = load.await.unwrap();
-    // On a busy machine, the load can end before the adapter has found the new primary.
+    let await_commits = async |what: &str| {
+        let goal = commits.load(Ordering::Acquire) + 200;
+        eventually(what, async || commits.load(Ordering::Acquire) >= goal).await;
+    };
+    let promote = async {
+        await_commits("the old primary commits").await;
+        cluster.failover(replica, false).await;
+        await_commits("the new primary commits").await;
+        stop.store(true, Ordering::Release);
+    };
+    let ((done, unknown_outcomes), ()) = tokio::join!(load, promote);
+
     eventually("the adapter finds the new primary", async || {
         adapter.heads().await.is_ok()
     })
@@ -157,7 +164,6 @@ async fn a_promotion_under_load_appends_every_commit_once() {
     for position in &done {
         assert!(found.contains(position), "an acknowledged commit was lost");
     }
-    assert!(done.len() > 50, "{} commits", done.len());
     println!(
         "{} commits, {unknown_outcomes} unsure, {} in the log",
         done.len(),

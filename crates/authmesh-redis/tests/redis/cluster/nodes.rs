@@ -105,7 +105,7 @@ impl Fixture {
         let stop = AtomicBool::new(false);
         let began = Instant::now();
         let act = async {
-            tokio::time::sleep(Duration::from_millis(300)).await;
+            eventually("the load has begun", async || self.revoked().len() >= 12).await;
             fault(self).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             stop.store(true, Ordering::Release);

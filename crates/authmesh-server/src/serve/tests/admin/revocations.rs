@@ -1,7 +1,6 @@
 //! Tests revocations by the admin API: batches, confirmations, exceptions and lists.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use serde_json::json;
 
@@ -132,13 +131,7 @@ async fn broad_revocations_need_confirmation() {
 #[tokio::test]
 async fn two_values_or_a_claim_select_what_is_revoked() {
     let setup = TestServer::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
-    // It reads them right after its start.
-    while !setup
-        .mesh
-        .cluster_supports(authmesh_core::proto::statement::KIND_EXTENDED)
-    {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    setup.until_extended_revocations_work().await;
     let alice = setup.token("alice", "read");
     let bob = setup.token("bob", "read");
     let verdict = setup.mesh.verifier().verify(&alice).await.unwrap();

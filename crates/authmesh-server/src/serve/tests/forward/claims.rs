@@ -130,12 +130,7 @@ async fn any_text_in_a_claim_stays_text() {
     ];
     let service = Service::with(&settings).await;
     let setup = &service.setup;
-    while !setup
-        .mesh
-        .cluster_supports(authmesh_core::proto::statement::KIND_EXTENDED)
-    {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    setup.until_extended_revocations_work().await;
     let long = "\u{e9},".repeat(35_000); // over 100 KiB
     let texts = [
         "a",

@@ -1,9 +1,8 @@
 //! Tests introspection (RFC 7662) and revocation (RFC 7009) by clients.
 
-use std::time::Duration;
-
 use authmesh_core::Subject;
 use authmesh_core::keyring::RingFile;
+use authmesh_testkit::eventually;
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -251,9 +250,8 @@ async fn long_poll_returns_when_the_token_becomes_invalid() {
     };
     let all: Vec<_> = (0..4096).map(|_| waiting(&service)).collect();
     let setup = &service.setup;
-    while !setup.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    let all_wait = || async { setup.metrics().await.contains("authmesh_waiting{node=\"n1\"} 4096\n") };
+    eventually("all requests wait", all_wait).await;
     let full = service.post_form("/introspect", &wait).await;
     assert_eq!((full.status().as_u16(), header(&full, "Retry-After")), (503, "1"));
     assert_eq!(service.introspect(&token).await["active"], true, "others get answers");
