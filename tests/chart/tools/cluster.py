@@ -180,6 +180,8 @@ class Objects:
 
 class Handler(http.server.BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    # Headers and body are written apart, so each response would wait 40 ms for a delayed ACK.
+    disable_nagle_algorithm = True
 
     def answer(self, status, body, kind="application/json"):
         data = body if isinstance(body, bytes) else json.dumps(body).encode()
@@ -305,10 +307,11 @@ def install(helm, chart, release, namespace, values, running):
             )
             version = one["apiVersion"]
             server.objects.put((version, KINDS[version][one["kind"]], namespace, one["metadata"]["name"]), one)
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        # `shutdown` waits for the next poll.
+        threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
         Path(home, "values").write_text(json.dumps(values))
         arguments = ["install", release, chart, "--namespace", namespace, "--values", f"{home}/values", "--disable-openapi-validation"]
-        environment = {"PATH": "/usr/bin:/bin", "HOME": home, "KUBECONFIG": f"{home}/config"}
+        environment = {"PATH": "/usr/bin:/bin", "HOME": home, "KUBECONFIG": f"{home}/config", "GOGC": "off"}
         done = subprocess.run([helm, *arguments, "--output", "json"], capture_output=True, text=True, env=environment)
         server.shutdown()
         server.server_close()
