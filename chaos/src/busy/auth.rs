@@ -31,6 +31,13 @@ pub(super) enum Route {
     Sensitive,
 }
 
+/// When a target last accepted a token.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Acceptances {
+    pub(super) on_any_route: Option<Instant>,
+    pub(super) on_sensitive_route: Option<Instant>,
+}
+
 #[derive(Debug)]
 pub(super) struct AuthClient {
     site: Arc<Site>,
@@ -38,8 +45,8 @@ pub(super) struct AuthClient {
     opaque_provider: Arc<MockProvider>,
     users: Mutex<Users>,
     next_token_id: AtomicU32,
-    /// When each target last accepted each token.
-    served_at: Mutex<HashMap<(usize, TokenId), Instant>>,
+    /// For each target and token.
+    acceptances: Mutex<HashMap<(usize, TokenId), Acceptances>>,
 }
 
 impl AuthClient {
@@ -50,15 +57,13 @@ impl AuthClient {
             opaque_provider: deployment.opaque_idp.clone().expect("the spec has opaque tokens"),
             users: Mutex::default(),
             next_token_id: AtomicU32::new(FIRST_ID),
-            served_at: Mutex::default(),
+            acceptances: Mutex::default(),
         }
     }
 
     pub(super) async fn add_user(self: Arc<Self>, user: u32, mut rng: Rng) {
         let token = self.issue(user, self.site.pick(&self.site.servers, &mut rng)).await;
-        self.users
-            .lock()
-            .add_active(token.expect("the first sign-in"), &mut rng);
+        self.users.lock().add_new(token.expect("the first sign-in"));
     }
 
     pub(super) async fn sign_in(self: Arc<Self>, mut rng: Rng) {
@@ -124,8 +129,17 @@ impl AuthClient {
         Ok(issued[token_field].as_str().expect("a token").to_owned())
     }
 
-    pub(super) async fn verify_any(self: Arc<Self>, mut rng: Rng) {
-        let token = self.users.lock().pick_for_request(&mut rng);
+    pub(super) async fn verify_active(self: Arc<Self>, mut rng: Rng) {
+        let token = self.users.lock().pick_active_or_revoked(&mut rng);
+        self.verify_anywhere(&token, rng).await;
+    }
+
+    pub(super) async fn verify_idle(self: Arc<Self>, rng: Rng) {
+        let token = self.users.lock().pick_idle();
+        self.verify_anywhere(&token, rng).await;
+    }
+
+    async fn verify_anywhere(&self, token: &Token, mut rng: Rng) {
         let targets = if rng.sample() < WORKER_SHARE {
             &self.site.workers
         } else {
@@ -137,7 +151,7 @@ impl AuthClient {
         } else {
             Route::Ordinary
         };
-        self.verify(target, &token, route).await;
+        self.verify(target, token, route).await;
     }
 
     async fn verify(&self, target: usize, token: &Token, route: Route) {
@@ -150,7 +164,7 @@ impl AuthClient {
             let request = self.site.request(target, Method::GET, "/verify");
             request.header("X-Forwarded-Uri", if sensitive { "/refund" } else { "/orders" })
         };
-        let served_at = self.served_at.lock().get(&(target, token.id)).copied();
+        let accepted = self.acceptances.lock().get(&(target, token.id)).copied();
 
         let began = Instant::now();
         let response = send(request.bearer_auth(&token.encoded)).await;
@@ -172,13 +186,18 @@ impl AuthClient {
         }
         let failure = response.and_then(require_success).err();
         if failure.is_none() {
-            self.served_at.lock().insert((target, token.id), began);
+            let mut acceptances = self.acceptances.lock();
+            let accepted = acceptances.entry((target, token.id)).or_default();
+            accepted.on_any_route = Some(began);
+            if sensitive {
+                accepted.on_sensitive_route = Some(began);
+            }
         }
         let operation = Operation::Verify {
             kind: TokenKind::of_user(token.user),
             route,
-            token_age: token.issued_at.elapsed(),
-            served_at,
+            issued_at: token.issued_at,
+            accepted: accepted.unwrap_or_default(),
         };
         self.site.count(began, target, operation, failure);
     }
@@ -219,6 +238,10 @@ impl AuthClient {
             TokenKind::Session => RECORDS_ISSUER.to_owned(),
             TokenKind::ApiKey => format!("{RECORDS_ISSUER}/api-keys"),
         }
+    }
+
+    pub(super) fn active_tokens(&self) -> Vec<Token> {
+        self.users.lock().active.clone()
     }
 
     pub(super) fn revoked_tokens(&self) -> Vec<Token> {

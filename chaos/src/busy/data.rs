@@ -1,19 +1,16 @@
-//! Reads and writes of cached data, through the SDK and through the servers' cache API.
+//! Reads and writes of cached data, through the SDK.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_test_support::client::{Method, RequestBuilder};
-use authmesh_test_support::ports::Port;
+use authmesh_test_support::client::Method;
 use authmesh_test_support::rng::Rng;
 use parking_lot::Mutex;
 
 use super::budgets::Operation;
 use super::site::{Site, require_success, send};
 use crate::database::{LISTS, ROWS};
-use crate::deployment::{CACHE_API_TOKEN, Deployment};
 use crate::history::{EventKind, RecordId};
 
 const PAGE_ROWS: usize = 20;
@@ -24,8 +21,6 @@ const LIST_SHARE: f64 = 0.1;
 const CONSTANT_ROWS: usize = 400;
 /// A value that was read this soon after a write may not have stayed in the cache.
 const INVALIDATION_DELAY: Duration = Duration::from_secs(1);
-/// The pause between storing a value and fetching it, in which a late invalidation could remove it.
-const FETCH_DELAY: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Default)]
 struct RecordUse {
@@ -49,15 +44,13 @@ impl RecordUse {
 #[derive(Debug)]
 pub(super) struct DataClient {
     site: Arc<Site>,
-    cache_apis: Vec<SocketAddr>,
     uses: Vec<Mutex<RecordUse>>,
 }
 
 impl DataClient {
-    pub(super) fn new(site: &Arc<Site>, deployment: &Deployment) -> Self {
+    pub(super) fn new(site: &Arc<Site>) -> Self {
         Self {
             site: Arc::clone(site),
-            cache_apis: deployment.cache_api_ports.iter().map(Port::address).collect(),
             uses: (0..LISTS.end).map(|_| Mutex::default()).collect(),
         }
     }
@@ -140,40 +133,6 @@ impl DataClient {
             .err()
             .or_else(|| (!committed).then(|| "not committed".to_owned()));
         self.site.count(began, node, Operation::Write, failure);
-    }
-
-    /// Stores a new value at one server, and fetches it from any.
-    pub(super) async fn store_and_fetch(self: Arc<Self>, mut rng: Rng) {
-        let number = rng.next_u64();
-        let began = Instant::now();
-        let origin = self.site.pick(&self.site.servers, &mut rng);
-        let request = self.cache_request(origin, Method::PUT, &format!("{number}?ttl=1m&tag=shop"));
-        let failure = send(request.json(&number)).await.and_then(require_success).err();
-        self.site.count(began, origin, Operation::Store, failure.clone());
-        if failure.is_some() {
-            return;
-        }
-
-        tokio::time::sleep(FETCH_DELAY).await;
-        let server = self.site.pick(&self.site.servers, &mut rng);
-        let (operation, failure) = match send(self.cache_request(server, Method::GET, &number.to_string())).await {
-            Ok(response) if response.status == 404 => (
-                Operation::MissedFetch { stored_at: origin },
-                Some(format!("stored at node {origin}")),
-            ),
-            Ok(response) if response.body.trim() == number.to_string() => (Operation::Fetch, None),
-            Ok(response) => (
-                Operation::Fetch,
-                Some(format!("{} {}", response.status, response.body.trim())),
-            ),
-            Err(reason) => (Operation::Fetch, Some(reason)),
-        };
-        self.site.count(began, server, operation, failure);
-    }
-
-    fn cache_request(&self, server: usize, method: Method, key: &str) -> RequestBuilder {
-        let url = format!("http://{}/v1/cache/carts/{key}", self.cache_apis[server]);
-        self.site.http.request(method, url).bearer_auth(CACHE_API_TOKEN)
     }
 }
 

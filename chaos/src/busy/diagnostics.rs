@@ -39,9 +39,10 @@ impl Diagnostics {
         std::fs::create_dir_all(&self.phase_folder).expect("a folder for the phase");
     }
 
-    /// Seconds since the phase began.
+    /// Seconds since the phase began. Negative for an earlier time, such as that of a write whose value is missing now.
     pub(super) fn seconds(&self, at: Instant) -> f64 {
-        (at - self.phase_began).as_secs_f64()
+        let before = self.phase_began.saturating_duration_since(at);
+        at.saturating_duration_since(self.phase_began).as_secs_f64() - before.as_secs_f64()
     }
 
     pub(super) fn save(&self, file: &str, text: &str) {
@@ -93,12 +94,12 @@ impl Diagnostics {
             groups
                 .entry((failure.operation.name(), reason))
                 .or_default()
-                .push(failure.during.start);
+                .push(failure.during.end);
         }
 
-        let lines = groups.into_iter().map(|((operation, reason), starts)| {
-            let [from, to] = [starts[0], starts[starts.len() - 1]].map(|at| self.seconds(at));
-            format!("{} × {operation} from {from:.1} to {to:.1} s: {reason}", starts.len())
+        let lines = groups.into_iter().map(|((operation, reason), ends)| {
+            let [from, to] = [ends[0], ends[ends.len() - 1]].map(|at| self.seconds(at));
+            format!("{} × {operation} from {from:.1} to {to:.1} s: {reason}", ends.len())
         });
         lines.collect()
     }

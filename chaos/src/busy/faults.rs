@@ -19,9 +19,11 @@ use crate::scenarios::await_failover;
 const PRE_STOP: Duration = Duration::from_secs(5);
 const FAILED_STARTS: usize = 4;
 const MAX_LIFE_IN_CRASH_LOOP: Duration = Duration::from_secs(3);
+/// The writes in the phase `many-writes`, as a multiple of the usual ones.
+const WRITE_FACTOR: u32 = 5;
 
 impl Run<'_> {
-    pub(super) async fn inject(&mut self, Phase { fault: kind, outage }: Phase) -> PastFault {
+    pub(super) async fn inject(&mut self, Phase { fault: kind, length }: Phase) -> PastFault {
         let running = self.scenario.begin_fault(kind.name());
         let began = Instant::now();
         let mut fault = PastFault {
@@ -29,20 +31,18 @@ impl Run<'_> {
             during: began..began,
             crashed: Vec::new(),
             starts: Vec::new(),
-            responses_fresh_until: self.responses_fresh_until,
+            last_loss_ended_at: self.last_loss_ended_at(),
         };
-        if matches!(kind, FaultKind::Failover | FaultKind::EmptiedRedis) {
-            self.responses_fresh_until = self.responses_fresh_until.min(began);
-        }
 
         let evidence = match kind {
             FaultKind::Deploy => self.deploy(&mut fault).await,
             FaultKind::CrashLoop => self.crash_repeatedly(&mut fault).await,
             FaultKind::Failover => self.fail_over().await,
             FaultKind::EmptiedRedis => self.empty_redis().await,
-            FaultKind::NoRedis => self.cut_redis(outage).await,
-            FaultKind::NoProvider => self.stop_providers(outage).await,
-            FaultKind::NoDatabase => self.stop_databases(outage).await,
+            FaultKind::NoRedis => self.cut_redis(length).await,
+            FaultKind::NoProvider => self.stop_providers(length).await,
+            FaultKind::NoDatabase => self.stop_databases(length).await,
+            FaultKind::ManyWrites => self.flood_with_writes(length).await,
         };
 
         self.scenario.end_fault(running, evidence);
@@ -51,6 +51,11 @@ impl Run<'_> {
             self.site.resume_traffic_to(*node);
         }
         fault
+    }
+
+    fn last_loss_ended_at(&self) -> Option<Instant> {
+        let may_lose_writes = |fault: &&PastFault| matches!(fault.kind, FaultKind::Failover | FaultKind::EmptiedRedis);
+        self.faults.iter().rfind(may_lose_writes).map(|fault| fault.during.end)
     }
 
     async fn deploy(&mut self, fault: &mut PastFault) -> String {
@@ -169,6 +174,13 @@ impl Run<'_> {
         postgres.restart().await;
         deployment.database.set_availability(Availability::Up);
         "PostgreSQL was stopped, and the database of the cached data returned errors".to_owned()
+    }
+
+    async fn flood_with_writes(&mut self, length: Duration) -> String {
+        let began = Instant::now();
+        let writes = self.traffic.multiply_writes(WRITE_FACTOR, length).await;
+        let evidence = format!("{writes} further writes ended within {:.0?}", began.elapsed());
+        evidence_if(writes > 0, evidence)
     }
 }
 

@@ -5,21 +5,25 @@
 //! | module | contains |
 //! | --- | --- |
 //! | `plan`, `faults` | the phases |
-//! | `traffic`, `site` | when requests start, and where they go |
-//! | `auth`, `users`, `data` | the requests |
+//! | `traffic`, `schedule`, `site` | when requests start, and where they go |
+//! | `auth`, `users`, `data`, `values` | the requests |
 //! | `budgets` | what a fault may cost |
-//! | `diagnostics` | the files that explain a run |
+//! | `diagnostics`, `cpu` | the files that explain a run, and who uses the CPU |
 
 mod auth;
 mod budgets;
+mod cpu;
 mod data;
 mod diagnostics;
 mod faults;
 mod plan;
+mod schedule;
 mod site;
 mod traffic;
 mod users;
+mod values;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,16 +31,20 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 
 use self::budgets::{Failure, MAX_RATE_FACTOR, MEASURING_TIME, PastFault, RECOVERY_TIME, find_silent_failing};
 pub use self::budgets::{READY_GOAL, SIGN_OUT_GOAL};
+use self::cpu::CpuReading;
+pub use self::cpu::CpuUse;
 use self::diagnostics::Diagnostics;
 use self::faults::providers;
-use self::plan::Phase;
 pub use self::plan::Plan;
+pub(crate) use self::plan::VARIABLES;
+use self::plan::{FaultKind, Phase};
 use self::site::Site;
 use self::traffic::Traffic;
+use self::values::CHECK_AGES;
 use crate::checker::quantile;
 use crate::deployment::{ClusterSpec, Network, RedisAccess};
 use crate::history::EventKind;
@@ -47,20 +55,20 @@ use crate::token_database::TokenDatabase;
 pub const SCENARIO: Scenario = scenario!(
     "46",
     "busy",
-    "seven faults in turn on a busy site",
+    "eight faults in turn on a busy site",
     "only what the outage table names fails",
     spec,
     run
 );
 
 const PROVIDER_LATENCY: Range<Duration> = Duration::from_millis(100)..Duration::from_millis(500);
-/// Long enough to cache almost all records, and the tokens of the active users.
-const WARM_UP: Duration = Duration::from_secs(15);
+/// The traffic starts on full caches. After this time, its writes and sign-ins cause their steady rate of misses.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
 const CALM_TIME: Duration = Duration::from_secs(20);
 const MEMBER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(60);
 const REDIS_PINGS: usize = 101;
 
-const SOURCES: [&str; 3] = ["provider calls", "database loads", "requests for token records"];
+pub const SOURCES: [&str; 3] = ["provider calls", "database loads", "requests for token records"];
 
 /// Provider calls, database loads and requests for token records, per second.
 pub type Rates = [f64; SOURCES.len()];
@@ -70,6 +78,9 @@ pub type Rates = [f64; SOURCES.len()];
 pub struct PhaseRow {
     pub name: String,
     pub requests: Counts,
+    /// The stored values and locks that were missing. They count as failed requests too.
+    #[serde(default)]
+    pub missing: usize,
     pub sign_outs: Counts,
     pub sign_out_p99: Duration,
     /// During the fault and the recovery. `None` in the calm phase.
@@ -78,6 +89,9 @@ pub struct PhaseRow {
     pub time_to_ready: Option<Duration>,
     /// The memory of the largest node, at the end of the fault or of the phase.
     pub resident_kib: u64,
+    /// Only for the calm phase and the flood of writes, in which all processes keep running.
+    #[serde(default)]
+    pub cpu: Vec<CpuUse>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -111,7 +125,6 @@ async fn run(scenario: &mut RunningScenario) {
     let phases = plan.phases(&mut scenario.rng);
     let site = Arc::new(Site::new(&scenario.deployment, &scenario.recorder));
     let seed = scenario.rng.next_u64();
-    let responses_fresh_until = Instant::now() + budgets::MAX_VERDICT_AGE;
     let traffic = Traffic::start(&site, &scenario.deployment, &plan, seed).await;
     scenario.record_value("cache reads per second", plan.reads_per_second.into(), "", None);
     scenario.record_value("cache writes per second", plan.writes_per_second.into(), "", None);
@@ -127,21 +140,24 @@ async fn run(scenario: &mut RunningScenario) {
     let mut run = Run {
         scenario,
         site,
+        traffic,
         diagnostics,
-        responses_fresh_until,
+        faults: Vec::new(),
     };
     let calm_rates = run.run_calm_phase().await;
     for phase in phases {
         run.run_phase(phase, calm_rates).await;
     }
-    run.finish(traffic).await;
+    run.finish().await;
 }
 
 struct Run<'a> {
     scenario: &'a mut RunningScenario,
     site: Arc<Site>,
+    traffic: Traffic,
     diagnostics: Diagnostics,
-    responses_fresh_until: Instant,
+    /// A value that one fault has lost may be read in the next phase.
+    faults: Vec<PastFault>,
 }
 
 /// How many requests each source had received at one time.
@@ -153,14 +169,16 @@ struct Reading {
 impl Run<'_> {
     async fn run_calm_phase(&mut self) -> Rates {
         self.diagnostics.begin_phase("calm");
-        sleep(WARM_UP).await;
+        sleep(SETTLING_TIME).await;
         self.measure_redis_round_trip().await;
+        let cpu_before = self.read_cpu();
         let rates_after = self.measure_rates(CALM_TIME).await;
 
         let row = PhaseRow {
             rates_after,
             resident_kib: self.resident_kib(),
-            ..self.judge_requests("calm", None)
+            cpu: self.read_cpu().since(&cpu_before),
+            ..self.judge_requests("calm")
         };
         self.record(row);
         rates_after
@@ -170,11 +188,15 @@ impl Run<'_> {
         let name = phase.fault.name();
         self.diagnostics.begin_phase(name);
         let start = self.read_counters();
+        let cpu_before = (phase.fault == FaultKind::ManyWrites).then(|| self.read_cpu());
         let fault = self.inject(phase).await;
+        let cpu = cpu_before.map(|before| self.read_cpu().since(&before));
         let resident_kib = self.resident_kib();
         let ended_at = self.diagnostics.seconds(fault.during.end);
         self.diagnostics
             .save("fault.txt", &format!("the fault ended at {ended_at:.1} s\n"));
+        let time_to_ready = fault.time_to_ready();
+        self.faults.push(fault);
 
         sleep(RECOVERY_TIME).await;
         let rates_during = self.rates_since(&start);
@@ -188,18 +210,23 @@ impl Run<'_> {
         let row = PhaseRow {
             rates_during: Some(rates_during),
             rates_after,
-            time_to_ready: fault.time_to_ready(),
+            time_to_ready,
             resident_kib: resident_kib.max(self.resident_kib()),
-            ..self.judge_requests(name, Some(&fault))
+            cpu: cpu.unwrap_or_default(),
+            ..self.judge_requests(name)
         };
         self.record(row);
         self.await_removal_of_dead_members().await;
     }
 
-    /// Gives the checker its last look at the tokens and records.
-    async fn finish(&mut self, mut traffic: Traffic) {
+    /// Waits for the checks of the values that the last fault may have lost, and gives the checker its last look at the
+    /// tokens and records.
+    async fn finish(&mut self) {
         self.diagnostics.begin_phase("end");
-        let lag = traffic.stop().await;
+        if let Some((fault, age)) = self.faults.last().zip(CHECK_AGES.last()) {
+            sleep_until((fault.during.end + *age).into()).await;
+        }
+        let lag = self.traffic.stop().await;
         self.scenario
             .record_duration("longest delay of the load generator", lag, None);
 
@@ -207,8 +234,8 @@ impl Run<'_> {
         self.scenario
             .recorder
             .record_since(Instant::now(), None, EventKind::Recovered);
-        traffic.sweep().await;
-        self.judge_requests("end", None);
+        self.traffic.sweep().await;
+        self.judge_requests("end");
     }
 
     /// A crashed member would make the nodes blind in an outage of Redis, which is a double fault.
@@ -222,12 +249,12 @@ impl Run<'_> {
     }
 
     /// Applies the budgets to the requests since the last call. Returns a row with only their figures.
-    fn judge_requests(&mut self, name: &str, fault: Option<&PastFault>) -> PhaseRow {
+    fn judge_requests(&mut self, name: &str) -> PhaseRow {
         let mut tally = self.site.take_tally();
         let (allowed, over_budget): (Vec<&Failure>, Vec<&Failure>) = tally
             .failures
             .iter()
-            .partition(|failure| fault.is_some_and(|fault| fault.allows(failure)));
+            .partition(|failure| self.faults.iter().any(|fault| fault.allows(failure)));
         self.diagnostics.save_failures("allowed.txt", &allowed);
         self.diagnostics.save_failures("over-budget.txt", &over_budget);
         self.diagnostics.save_problems(&tally.health);
@@ -257,6 +284,7 @@ impl Run<'_> {
                 failed: tally.failures.len() - sign_outs.failed,
                 over_budget: over_budget.len() - sign_outs.over_budget,
             },
+            missing: tally.failures.iter().filter(|failure| failure.is_missing()).count(),
             sign_outs,
             sign_out_p99: quantile(&tally.sign_out_times, 0.99).unwrap_or_default(),
             ..PhaseRow::default()
@@ -290,6 +318,23 @@ impl Run<'_> {
         let start = self.read_counters();
         sleep(time).await;
         self.rates_since(&start)
+    }
+
+    fn read_cpu(&mut self) -> CpuReading {
+        let deployment = &mut self.scenario.deployment;
+        let mut groups = BTreeMap::new();
+        for (nodes, group) in [
+            (&self.site.servers, "nodes: servers"),
+            (&self.site.services, "nodes: services with the SDK"),
+        ] {
+            for node in nodes.clone() {
+                groups.insert(deployment.fleet.node_mut(node).process().id(), group);
+            }
+        }
+        for worker in &deployment.workers.services {
+            groups.insert(worker.process.id(), "workers");
+        }
+        CpuReading::take(&groups)
     }
 
     fn resident_kib(&mut self) -> u64 {

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use authmesh_test_support::rng::Rng;
 
+pub(crate) const VARIABLES: [&str; 4] = [PHASES_VAR, READS_VAR, WRITES_VAR, VERIFICATIONS_VAR];
 const PHASES_VAR: &str = "AUTHMESH_BUSY_PHASES";
 const READS_VAR: &str = "AUTHMESH_BUSY_READS";
 const WRITES_VAR: &str = "AUTHMESH_BUSY_WRITES";
 const VERIFICATIONS_VAR: &str = "AUTHMESH_BUSY_TOKENS";
 const DEFAULT_OUTAGE: Duration = Duration::from_secs(180);
+const DEFAULT_MANY_WRITES_TIME: Duration = Duration::from_secs(30);
 const DEFAULT_READS_PER_SECOND: u32 = 1_000;
 const DEFAULT_WRITES_PER_SECOND: u32 = 200;
 const DEFAULT_VERIFICATIONS_PER_SECOND: u32 = 400;
@@ -22,10 +24,11 @@ pub(super) enum FaultKind {
     NoRedis,
     NoProvider,
     NoDatabase,
+    ManyWrites,
 }
 
 impl FaultKind {
-    pub(super) const ALL: [Self; 7] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Deploy,
         Self::CrashLoop,
         Self::Failover,
@@ -33,6 +36,7 @@ impl FaultKind {
         Self::NoRedis,
         Self::NoProvider,
         Self::NoDatabase,
+        Self::ManyWrites,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -44,6 +48,14 @@ impl FaultKind {
             Self::NoRedis => "no-redis",
             Self::NoProvider => "no-provider",
             Self::NoDatabase => "no-database",
+            Self::ManyWrites => "many-writes",
+        }
+    }
+
+    fn default_length(self) -> Duration {
+        match self {
+            Self::ManyWrites => DEFAULT_MANY_WRITES_TIME,
+            _ => DEFAULT_OUTAGE,
         }
     }
 }
@@ -51,8 +63,8 @@ impl FaultKind {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Phase {
     pub(super) fault: FaultKind,
-    /// How long the fault lasts, if it is an outage.
-    pub(super) outage: Duration,
+    /// How long the fault lasts, if it is an outage or a flood of writes.
+    pub(super) length: Duration,
 }
 
 #[derive(Debug)]
@@ -81,7 +93,7 @@ impl Plan {
         self.chosen_phases.clone().unwrap_or_else(|| {
             let mut all = FaultKind::ALL.map(|fault| Phase {
                 fault,
-                outage: DEFAULT_OUTAGE,
+                length: fault.default_length(),
             });
             all.sort_by_cached_key(|_| rng.next_u64());
             all.into()
@@ -95,15 +107,17 @@ fn rate_from_env(variable: &str, default: u32) -> Result<u32, String> {
 }
 
 fn parse_phase(text: &str) -> Result<Phase, String> {
-    let (name, outage) = match text.split_once('=') {
-        Some((name, seconds)) => (name, seconds.parse().map(Duration::from_secs)),
-        None => (text, Ok(DEFAULT_OUTAGE)),
-    };
+    let (name, seconds) = text
+        .split_once('=')
+        .map_or((text, None), |(name, seconds)| (name, Some(seconds)));
     let Some(fault) = FaultKind::ALL.into_iter().find(|fault| fault.name() == name) else {
         let names = FaultKind::ALL.map(FaultKind::name).join(", ");
         return Err(format!("{PHASES_VAR}: {name:?} is none of {names}"));
     };
 
-    let outage = outage.map_err(|error| format!("{PHASES_VAR}: {text}: {error}"))?;
-    Ok(Phase { fault, outage })
+    let length = seconds.map_or(Ok(fault.default_length()), |seconds| {
+        seconds.parse().map(Duration::from_secs)
+    });
+    let length = length.map_err(|error| format!("{PHASES_VAR}: {text}: {error}"))?;
+    Ok(Phase { fault, length })
 }

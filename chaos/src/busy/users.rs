@@ -12,8 +12,6 @@ pub(super) const USERS: u32 = 10_000;
 /// The numbers of users and tokens start above those of the steady [load](crate::load), which shares the history.
 pub(super) const FIRST_ID: u32 = 1_000_000;
 const ACTIVE_USERS: usize = 1_000;
-/// The share of requests from idle users, whose tokens are rarely cached.
-const IDLE_SHARE: f64 = 0.02;
 /// The share of requests with one of the [`RECENTLY_REVOKED`] tokens.
 const REVOKED_SHARE: f64 = 0.05;
 const RECENTLY_REVOKED: usize = 50;
@@ -52,21 +50,37 @@ pub(super) struct Token {
 
 #[derive(Debug, Default)]
 pub(super) struct Users {
-    active: Vec<Token>,
+    pub(super) active: Vec<Token>,
     /// Users sign in again in this order, so never in the second of their sign-out.
     idle: VecDeque<Token>,
     pub(super) revoked: Vec<Token>,
 }
 
 impl Users {
-    pub(super) fn pick_for_request(&self, rng: &mut Rng) -> Token {
+    pub(super) fn pick_active_or_revoked(&self, rng: &mut Rng) -> Token {
         let recently_revoked = &self.revoked[self.revoked.len().saturating_sub(RECENTLY_REVOKED)..];
-        match rng.sample() {
-            chance if chance < IDLE_SHARE => &self.idle[rng.below(self.idle.len())],
-            chance if chance > 1.0 - REVOKED_SHARE && !recently_revoked.is_empty() => rng.choose(recently_revoked),
-            _ => rng.choose(&self.active),
+        if rng.sample() < REVOKED_SHARE && !recently_revoked.is_empty() {
+            rng.choose(recently_revoked).clone()
+        } else {
+            rng.choose(&self.active).clone()
         }
-        .clone()
+    }
+
+    /// Picks the token that has been unused for the longest time. Random picks would hit the cache more and more often,
+    /// so the calm phase would have the highest rate of misses.
+    pub(super) fn pick_idle(&mut self) -> Token {
+        let token = self.take_idle();
+        self.add_idle(token.clone());
+        token
+    }
+
+    /// The first users are active.
+    pub(super) fn add_new(&mut self, token: Token) {
+        if self.active.len() < ACTIVE_USERS {
+            self.active.push(token);
+        } else {
+            self.add_idle(token);
+        }
     }
 
     pub(super) fn take_idle(&mut self) -> Token {
