@@ -13,8 +13,17 @@ use crate::runner::{RunningScenario, Scenario, evidence_if};
 /// Socket reads. Pipelined requests count once, and so does a script.
 const READS: &str = "total_reads_processed:";
 const CONNECTIONS: &str = "total_connections_received:";
-/// For each Redis server: one sample, and the connections that the node keeps.
-const MAX_CONNECTIONS_PER_START: u64 = 16;
+
+const REDIS_SERVERS: u64 = REDIS_NODES as u64;
+const REDIS_PRIMARIES: u64 = REDIS_SERVERS / 2;
+/// A starting node queries the addresses of `redis.url` in turn, until one responds.
+const FIRST_QUERIES_PER_SERVER: u64 = 1;
+/// It then samples each address, four connections at a time, until eight agree. Three others are under way by then.
+const SAMPLES_PER_SERVER: u64 = 8 + 3;
+/// It keeps one connection each for commands, changes of the logs, values and pub/sub, and up to eight for commits.
+const KEPT_PER_PRIMARY: u64 = 4 + 8;
+/// A running node opens one connection to each primary at this interval, to see where its address leads.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(25);
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -94,15 +103,12 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     }
     let mut replaced = nodes as u64;
 
-    // A rate would depend on how quickly the nodes are replaced.
-    let connections = redis_total(scenario, CONNECTIONS).await - connections_before;
-    // Only a goal, because the count includes the connections that running nodes renew meanwhile.
-    let goal = (MAX_CONNECTIONS_PER_START * REDIS_NODES as u64) as f64;
-    scenario.record_value(
+    // Reading the count opens one connection to each server.
+    let connections = redis_total(scenario, CONNECTIONS).await - connections_before - REDIS_SERVERS;
+    scenario.record_count(
         "connections to Redis for each start",
-        (connections / replaced) as f64,
-        "",
-        Some(goal),
+        connections.div_ceil(replaced),
+        max_connections_per_start(began.elapsed()),
     );
     let extra_rate = per_second(redis_total(scenario, READS).await - reads_before, began) - base_rate;
     let extra_reads = (extra_rate * began.elapsed().div_f64(nodes as f64).as_secs_f64()).round();
@@ -122,6 +128,13 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
     let calls = scenario.idp_calls() - calls_before;
     scenario.record_count("requests to the providers during the fault", calls, 2 * replaced);
+}
+
+/// What a node and its successor open by design, in a rollout of this length. `docs/design/protocol/redis.md` and the
+/// documentation of `authmesh-redis` state the numbers.
+fn max_connections_per_start(rollout: Duration) -> u64 {
+    let renewals = rollout.as_secs() / RENEWAL_INTERVAL.as_secs() + 1;
+    REDIS_SERVERS * (FIRST_QUERIES_PER_SERVER + SAMPLES_PER_SERVER) + REDIS_PRIMARIES * (KEPT_PER_PRIMARY + renewals)
 }
 
 /// The sum of a field of `INFO stats` over the Redis Cluster.
