@@ -18,7 +18,7 @@
 //! | [`history`], [`checker`] | all events, and the rules that they must obey |
 //! | [`shift`] | shifts the clocks of processes, to simulate clock skew |
 //! | [`lossy_relay`] | a relay in front of Redis that drops pub/sub messages |
-//! | [`report`] | results as HTML, Markdown and JSON |
+//! | [`report`] | results as Markdown and JSON |
 
 #![forbid(unsafe_code)]
 // In a test harness, an error can only fail the scenario.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
 use authmesh_chaos::history::Recorder;
-use authmesh_chaos::report::{Report, Row, phase_table};
+use authmesh_chaos::report::{Report, Row, Setup, phase_tables};
 use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
 use authmesh_chaos::{busy, scenarios};
 use authmesh_test_support::servers::Servers;
@@ -24,9 +24,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const AFTER_HELP: &str = "\
 Environment:
   AUTHMESH_PREVIOUS_BIN  Path of `authmesh` in the previous version. Scenario 29 starts with it, upgrades node by
-                         node, and downgrades one node. Without it, all nodes run the same version.
+                         node, and downgrades one node. Without it or `--all`, all nodes run the same version.
   AUTHMESH_BUSY_PHASES   The phases of the scenario `busy`, such as `deploy,no-redis=30`. A number is the length of an
-                         outage in seconds. Default: all phases, in random order.
+                         outage or of `many-writes` in seconds. Default: all phases, in random order.
   AUTHMESH_BUSY_READS    Its cache reads per second. Default: 1000.
   AUTHMESH_BUSY_WRITES   Its cache writes per second. Default: 200.
   AUTHMESH_BUSY_TOKENS   Its requests with tokens per second. Default: 400.";
@@ -44,6 +44,9 @@ struct Options {
     /// Run only this scenario, by name or number. Can be repeated. Default: all but `busy`.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
+    /// Run all scenarios and `busy`, and upgrade from the last release in scenario 29.
+    #[arg(long, conflicts_with_all = ["only", "from"])]
+    all: bool,
     /// Seed for random choices: load, victims, order of random faults.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -93,13 +96,13 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     }
     let is_selected = |scenario: &&Scenario| match options.only.as_slice() {
-        [] => scenario.name != busy::SCENARIO.name,
+        [] => options.all || scenario.name != busy::SCENARIO.name,
         names => names.iter().any(|name| has_name(scenario, name)),
     };
     let selected: Vec<&Scenario> = all_scenarios.iter().filter(is_selected).collect();
+    let mut report = Report::new(options.seed, Setup::detect());
     // All scenarios share this installation.
     let _packages = Servers::install_all();
-    let mut report = Report::new(options.seed);
     for (index, scenario) in selected.iter().enumerate() {
         let label = format!(
             "[{:>2}/{}] {:>3} {}",
@@ -227,5 +230,5 @@ fn summary(label: &str, outcome: &Outcome, duration: Duration) -> String {
     for violation in &findings.violations {
         text += &format!("      BROKE   {}: {}\n", violation.rule, violation.what);
     }
-    text + &phase_table(&outcome.phases)
+    text + &phase_tables(&outcome.phases)
 }

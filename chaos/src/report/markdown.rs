@@ -1,102 +1,145 @@
-//! The report as a Markdown table.
+//! The report as a Markdown page. Each cell has one value.
 
-use std::fmt::Write as _;
+use std::time::Duration;
 
-use super::{Report, Row, format_duration, phase_table};
+use super::table::{bold_if, format_duration, introduce, table};
+use super::{Report, Row, phase_tables};
 use crate::runner::{Measurement, Status};
 
+const TITLE: &str = "# Results of the chaos tests\n\n\
+    The [chaos suite](README.md) generates this page from one run. Do not edit it.\n";
+const BUSY: &str = "\n## A busy site\n\n\
+    The [README](README.md#a-busy-site) describes the traffic, the phases and their budgets.\n";
+const SCENARIOS: &str = "## Scenarios\n\n\
+    A request without a verdict has a valid token and goes to an ordinary route, but is neither accepted nor rejected. \
+    The times run from the request for a revocation until the last node rejects the token.";
+const VIOLATIONS: &str = "## Violations\n\nThe [README](README.md#what-is-checked) defines the rules.";
+const MEASUREMENTS: &str = "## Measurements\n\n\
+    Exceeding a guarantee is a violation, and missing a goal is not. Bold values exceed their limit.";
+const EVIDENCE: &str = "## Evidence\n\nEach scenario shows that its faults have happened.";
+
 pub(super) fn page(report: &Report) -> String {
-    let phases: String = report.rows.iter().map(|row| phase_table(&row.outcome.phases)).collect();
-    let mut page = format!(
-        "{}; seed {}.\n{phases}\n| | fault | evidence | result | requests without a verdict: at nodes; at workers | revocations: number; median and worst time to the last node | figures |\n\
-         | --- | --- | --- | --- | --- | --- | --- |\n",
-        report.machine, report.seed
-    );
-    for row in &report.rows {
-        let _ = writeln!(
-            page,
-            "| {} | {} | {} | {} | {}; {} | {} | {} |",
-            row.number,
-            escape_cell(&row.fault),
-            evidence(row),
-            result(row),
-            row.outcome.findings.errors,
-            row.outcome.findings.worker_errors,
-            revocations(row),
-            measurements(row)
-        );
+    let mut page = format!("{TITLE}\n**{}.**\n\n{}", report.totals(), setup_table(report));
+    if let Some(setup) = &report.setup {
+        page += &format!("\nThis command repeats the run:\n\n```sh\n{}\n```\n", setup.command);
     }
-    page
+
+    let phases: String = report
+        .rows
+        .iter()
+        .map(|row| phase_tables(&row.outcome.phases))
+        .collect();
+    if !phases.is_empty() {
+        page += BUSY;
+        page += &phases;
+    }
+
+    page += &introduce(SCENARIOS, &scenario_table(&report.rows));
+    page += &introduce(VIOLATIONS, &violation_table(&report.rows));
+    page += &introduce(MEASUREMENTS, &measurement_table(&report.rows));
+    page + &introduce(EVIDENCE, &evidence_table(&report.rows))
+}
+
+fn setup_table(report: &Report) -> String {
+    let mut facts = match &report.setup {
+        Some(setup) => vec![
+            ("CPU", setup.cpu.clone()),
+            ("cores", setup.cores.to_string()),
+            ("Linux", setup.kernel.clone()),
+            ("load average at the start", setup.load.clone()),
+            ("commit", setup.commit.clone()),
+            ("server", setup.server.clone()),
+            ("build of the server", setup.server_build.clone()),
+            ("build of the suite and its service", setup.suite_build.clone()),
+            (
+                "previous server",
+                setup.previous_server.as_deref().unwrap_or("none").to_owned(),
+            ),
+        ],
+        None => vec![("machine", report.machine.clone())],
+    };
+    let duration = Duration::from_millis(report.rows.iter().map(|row| row.duration_millis).sum());
+    facts.push(("seed", report.seed.to_string()));
+    facts.push(("duration", format!("{} min", duration.as_secs().div_ceil(60))));
+
+    let rows = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]);
+    table(&["the run", "value"], rows)
+}
+
+fn scenario_table(rows: &[Row]) -> String {
+    let header = [
+        "scenario",
+        "name",
+        "fault",
+        "result",
+        "without a verdict at nodes",
+        "without a verdict at workers",
+        "revocations",
+        "median time",
+        "worst time",
+    ];
+    let rows = rows.iter().map(|row| {
+        let findings = &row.outcome.findings;
+        let time_at = |fraction| findings.propagation_at(fraction).map(format_duration);
+        vec![
+            row.number.clone(),
+            format!("`{}`", row.name),
+            row.fault.clone(),
+            result(row),
+            findings.errors.to_string(),
+            findings.worker_errors.to_string(),
+            findings.revocations.to_string(),
+            time_at(0.5).unwrap_or_default(),
+            time_at(1.0).unwrap_or_default(),
+        ]
+    });
+    table(&header, rows)
 }
 
 fn result(row: &Row) -> String {
     let outcome = &row.outcome;
     match outcome.status() {
         Status::Passed => "held".to_owned(),
-        Status::Skipped => format!("skipped: {}", escape_cell(&outcome.skipped)),
-        Status::NotStaged => format!("**not staged**: {}", escape_cell(&outcome.not_staged)),
-        Status::Violated => {
-            let violations = outcome.findings.violations.iter();
-            let rules: Vec<&str> = violations.map(|violation| violation.rule.as_str()).collect();
-            format!("**broke**: {}", rules.join(", "))
-        }
+        Status::Skipped => format!("skipped: {}", outcome.skipped),
+        Status::NotStaged => format!("**not staged**: {}", outcome.not_staged),
+        Status::Violated => "**broke**".to_owned(),
     }
 }
 
-fn evidence(row: &Row) -> String {
-    let faults = &row.outcome.faults;
-    let mut evidence: Vec<String> = faults
-        .iter()
-        .take(4)
-        .map(|fault| escape_cell(&fault.evidence))
-        .collect();
-    let omitted = faults.len() - evidence.len();
-    if omitted > 0 {
-        evidence.push(format!("and {omitted} more"));
-    }
-    evidence.join("; ")
-}
-
-fn revocations(row: &Row) -> String {
-    let findings = &row.outcome.findings;
-    let times = [0.5, 1.0].map(|fraction| findings.propagation_at(fraction).unwrap_or_default());
-    let [median, worst] = times.map(|time| format_duration(time.as_secs_f64()));
-    format!("{}; {median}, {worst}", findings.revocations)
-}
-
-/// Lists the scenario's measurements. Those that every scenario reports are listed only if they exceed their limit.
-fn measurements(row: &Row) -> String {
-    let is_shown = |measurement: &&Measurement| !measurement.is_common() || !measurement.is_within_limit();
-    let all: Vec<String> = row
-        .outcome
-        .measurements
-        .iter()
-        .filter(is_shown)
-        .map(format_measurement)
-        .collect();
-    all.join("<br>")
-}
-
-fn format_measurement(measurement: &Measurement) -> String {
-    let limit = measurement.limit.map(|limit| {
-        format!(
-            " (at most {limit}{})",
-            if measurement.is_within_limit() {
-                ""
-            } else {
-                ": **missed**"
-            }
-        )
+fn violation_table(rows: &[Row]) -> String {
+    let rows = rows.iter().flat_map(|row| {
+        let violations = row.outcome.findings.violations.iter();
+        violations.map(|violation| vec![row.number.clone(), violation.rule.clone(), violation.what.clone()])
     });
-    let value = format!("{} {}", measurement.value, measurement.unit);
-    format!(
-        "{}: {}{}",
-        escape_cell(&measurement.name),
-        value.trim_end(),
-        limit.unwrap_or_default()
-    )
+    table(&["scenario", "rule", "violation"], rows)
 }
 
-fn escape_cell(text: &str) -> String {
-    text.replace('|', "\\|").replace('\n', " ")
+/// The measurements that every scenario reports are listed only if they exceed their limit.
+fn measurement_table(rows: &[Row]) -> String {
+    let is_shown = |measurement: &&Measurement| !measurement.is_common() || !measurement.is_within_limit();
+    let rows = rows.iter().flat_map(|row| {
+        let measurements = row.outcome.measurements.iter().filter(is_shown);
+        measurements.map(|measurement| measurement_cells(row, measurement))
+    });
+    table(&["scenario", "measurement", "value", "guarantee", "goal"], rows)
+}
+
+fn measurement_cells(row: &Row, measurement: &Measurement) -> Vec<String> {
+    let with_unit = |value: f64| format!("{value} {}", measurement.unit).trim_end().to_owned();
+    let limit_if = |is_shown: bool| measurement.limit.filter(|_| is_shown).map(with_unit);
+    vec![
+        row.number.clone(),
+        measurement.name.clone(),
+        bold_if(!measurement.is_within_limit(), with_unit(measurement.value)),
+        limit_if(measurement.is_guaranteed).unwrap_or_default(),
+        limit_if(!measurement.is_guaranteed).unwrap_or_default(),
+    ]
+}
+
+fn evidence_table(rows: &[Row]) -> String {
+    let rows = rows.iter().flat_map(|row| {
+        let faults = row.outcome.faults.iter();
+        faults.map(|fault| vec![row.number.clone(), fault.fault.clone(), fault.evidence.clone()])
+    });
+    table(&["scenario", "fault", "evidence"], rows)
 }

@@ -2,6 +2,10 @@
 
 mod markdown;
 mod phases;
+mod setup;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use std::fs;
 use std::io;
@@ -9,13 +13,16 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::phases::phase_table;
+pub use self::phases::phase_tables;
+pub use self::setup::Setup;
 use crate::runner::{Outcome, Scenario, Status};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     /// CPUs, kernel, and load at the start.
     pub machine: String,
+    /// `None` in the report of an older version.
+    pub setup: Option<Setup>,
     pub seed: u64,
     pub rows: Vec<Row>,
 }
@@ -35,14 +42,6 @@ pub struct Row {
     pub outcome: Outcome,
 }
 
-fn format_duration(seconds: f64) -> String {
-    if seconds < 1.0 {
-        format!("{:.0} ms", seconds * 1e3)
-    } else {
-        format!("{seconds:.1} s")
-    }
-}
-
 impl Row {
     pub fn new(scenario: &Scenario, duration_millis: u64, outcome: Outcome) -> Self {
         Self {
@@ -57,9 +56,10 @@ impl Row {
 }
 
 impl Report {
-    pub fn new(seed: u64) -> Self {
+    pub fn new(seed: u64, setup: Setup) -> Self {
         Self {
-            machine: describe_machine(),
+            machine: setup.machine(),
+            setup: Some(setup),
             seed,
             rows: Vec::new(),
         }
@@ -108,29 +108,4 @@ impl Report {
         }
         Ok(())
     }
-}
-
-fn describe_machine() -> String {
-    let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-    let cpus = read("/proc/cpuinfo");
-    let model = cpus
-        .lines()
-        .find_map(|line| line.strip_prefix("model name")?.split_once(": "))
-        .map_or("unknown", |(_, model)| model);
-    let count = cpus.lines().filter(|line| line.starts_with("processor")).count();
-    let kernel = read("/proc/sys/kernel/osrelease");
-    let load = read("/proc/loadavg");
-    let load = load.split(' ').next().unwrap_or_default();
-    // The folder names the build profile, as in target/release/authmesh.
-    let server = authmesh_test_support::tools::authmesh_binary();
-    let build = server
-        .parent()
-        .and_then(Path::file_name)
-        .unwrap_or_default()
-        .to_string_lossy()
-        .into_owned();
-    format!(
-        "{count} processors ({model}), Linux {}, load {load} at the start, {build} build of the server",
-        kernel.trim()
-    )
 }

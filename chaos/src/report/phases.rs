@@ -1,62 +1,111 @@
-//! The phases of the scenario `busy` as a Markdown table.
+//! The phases of the scenario `busy` as Markdown tables.
 
-use super::format_duration;
-use crate::busy::{Counts, PhaseRow, READY_GOAL, SIGN_OUT_GOAL};
 use std::time::Duration;
 
-const HEADER: &str = "
-| phase | valid requests: failed; of these, over budget | sign-outs: failed; of these, over budget | sign-outs, p99 \
-| provider calls: during; after | database loads: during; after | requests for token records: during; after \
-| time to ready | memory of a node |
-| --- | --- | --- | --- | --- | --- | --- | --- | --- |
-";
+use super::table::{bold_if, format_duration, introduce, table};
+use crate::busy::{Counts, PhaseRow, READY_GOAL, SIGN_OUT_GOAL, SOURCES};
 
 /// The first phase is the calm one, whose rates the others are compared with. Empty without phases.
-pub fn phase_table(phases: &[PhaseRow]) -> String {
-    let Some(calm) = phases.first() else {
+pub fn phase_tables(phases: &[PhaseRow]) -> String {
+    let Some((calm, faults)) = phases.split_first() else {
         return String::new();
     };
 
-    let mut table = HEADER.to_owned();
-    for phase in phases {
-        let mut cells = vec![
-            phase.name.clone(),
-            format_counts(phase.requests),
-            format_counts(phase.sign_outs),
-            format_time(phase.sign_out_p99, SIGN_OUT_GOAL),
-        ];
-        for (source, calm_rate) in calm.rates_after.into_iter().enumerate() {
-            cells.push(match phase.rates_during {
-                Some(during) => format!(
-                    "{:.1}×; {:.1}×",
-                    during[source] / calm_rate,
-                    phase.rates_after[source] / calm_rate
-                ),
-                None => format!("{calm_rate:.1}/s"),
-            });
-        }
-        cells.push(
-            phase
-                .time_to_ready
-                .map_or_else(String::new, |time| format_time(time, READY_GOAL)),
-        );
-        cells.push(format!("{} MiB", phase.resident_kib / 1_024));
-        table += &format!("| {} |\n", cells.join(" | "));
+    let failures = "Failures within the budget are those that the outage table allows. \
+                    Missing values and locks count as failed requests too.";
+    let rates = "The load on each source is a multiple of its calm rate. \
+                 \"During\" includes the 30 s after a fault, and \"after\" is the 10 s that follow.";
+    let times = format!(
+        "The goals are {} for the p99 of sign-outs, and {} until a new node is ready. Bold times miss them.",
+        format_duration(SIGN_OUT_GOAL),
+        format_duration(READY_GOAL)
+    );
+    let cpu = "The CPU time is a share of one core.";
+    [
+        introduce(failures, &failure_table(phases)),
+        introduce(rates, &rate_table(calm, faults)),
+        introduce(&times, &time_table(phases)),
+        introduce(cpu, &cpu_table(phases)),
+    ]
+    .concat()
+}
+
+fn failure_table(phases: &[PhaseRow]) -> String {
+    let header = [
+        "phase",
+        "valid requests",
+        "failed requests",
+        "requests over budget",
+        "sign-outs",
+        "failed sign-outs",
+        "sign-outs over budget",
+        "missing values and locks",
+    ];
+    let rows = phases.iter().map(|phase| {
+        let mut cells = vec![phase.name.clone()];
+        cells.extend([phase.requests, phase.sign_outs].into_iter().flat_map(count_cells));
+        cells.push(phase.missing.to_string());
+        cells
+    });
+    table(&header, rows)
+}
+
+fn count_cells(counts: Counts) -> [String; 3] {
+    [
+        counts.sent.to_string(),
+        counts.failed.to_string(),
+        bold_if(counts.over_budget > 0, counts.over_budget.to_string()),
+    ]
+}
+
+fn rate_table(calm: &PhaseRow, faults: &[PhaseRow]) -> String {
+    let mut header = vec!["phase".to_owned()];
+    let mut calm_cells = vec![calm.name.clone()];
+    for (source, rate) in SOURCES.into_iter().zip(calm.rates_after) {
+        header.extend([format!("{source}, during"), format!("{source}, after")]);
+        calm_cells.extend([format!("{rate:.1}/s"), String::new()]);
     }
-    table
+
+    let rows = faults.iter().map(|phase| {
+        let mut cells = vec![phase.name.clone()];
+        for (source, calm_rate) in calm.rates_after.into_iter().enumerate() {
+            let rates = [phase.rates_during.unwrap_or_default(), phase.rates_after];
+            cells.extend(rates.map(|rates| format!("{:.1}×", rates[source] / calm_rate)));
+        }
+        cells
+    });
+    table(&header, [calm_cells].into_iter().chain(rows))
 }
 
-fn format_counts(
-    Counts {
-        sent,
-        failed,
-        over_budget,
-    }: Counts,
-) -> String {
-    format!("{failed} of {sent}; {over_budget}")
+fn time_table(phases: &[PhaseRow]) -> String {
+    let format_time = |time: Duration, goal: Duration| bold_if(time > goal, format_duration(time));
+    let rows = phases.iter().map(|phase| {
+        let time_to_ready = phase.time_to_ready.map(|time| format_time(time, READY_GOAL));
+        vec![
+            phase.name.clone(),
+            format_time(phase.sign_out_p99, SIGN_OUT_GOAL),
+            time_to_ready.unwrap_or_default(),
+            format!("{} MiB", phase.resident_kib / 1_024),
+        ]
+    });
+    table(
+        &["phase", "sign-outs, p99", "time to ready", "memory of the largest node"],
+        rows,
+    )
 }
 
-fn format_time(time: Duration, goal: Duration) -> String {
-    let miss = if time > goal { " (**missed**)" } else { "" };
-    format_duration(time.as_secs_f64()) + miss
+fn cpu_table(phases: &[PhaseRow]) -> String {
+    let measured: Vec<&PhaseRow> = phases.iter().filter(|phase| !phase.cpu.is_empty()).collect();
+    let mut header = vec!["user of the CPU"];
+    header.extend(measured.iter().map(|phase| phase.name.as_str()));
+
+    let users = measured.first().into_iter().flat_map(|phase| &phase.cpu);
+    let rows = users.map(|first| {
+        let shares = measured.iter().map(|phase| {
+            let cpu = phase.cpu.iter().find(|cpu| cpu.user == first.user);
+            cpu.map(|cpu| format!("{:.0} %", cpu.percent)).unwrap_or_default()
+        });
+        [first.user.clone()].into_iter().chain(shares).collect()
+    });
+    table(&header, rows)
 }

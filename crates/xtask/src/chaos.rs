@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 
 use clap::Args;
 
+use crate::previous::{self, Profile};
 use crate::shell;
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
@@ -21,11 +22,11 @@ pub(crate) struct ChaosOptions {
 /// Flags with which the suite runs no scenario, so that it needs no server build. `--from` converts an old report.
 const NO_SCENARIO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
 
+const PREVIOUS_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
+
 impl ChaosOptions {
-    /// Whether `--only` has the name or the number of the scenario `busy`.
-    fn selects_busy(&self) -> bool {
-        let words: Vec<&str> = self.arguments.iter().flat_map(|argument| argument.split('=')).collect();
-        words.windows(2).any(|pair| matches!(pair, ["--only", "busy" | "46"]))
+    fn has_flag(&self, flag: &str) -> bool {
+        self.arguments.iter().any(|argument| argument == flag)
     }
 }
 
@@ -42,10 +43,7 @@ pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
 
 /// Builds the server and the suite, then runs the suite. Its output and exit code are passed through.
 pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit> {
-    let runs_scenarios = !options
-        .arguments
-        .iter()
-        .any(|argument| NO_SCENARIO_FLAGS.contains(&argument.as_str()));
+    let runs_scenarios = !NO_SCENARIO_FLAGS.iter().any(|flag| options.has_flag(flag));
     // The suite needs the same external programs as `cargo xtask soak`.
     let tools = if runs_scenarios {
         Tools::prepare(workspace, Task::Soak)?
@@ -55,25 +53,22 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     if runs_scenarios && tools.lacks(Task::Soak) {
         return Ok(Exit::Unusable);
     }
-    // The server is tested as it is shipped: in a release build.
-    if runs_scenarios {
-        let build_server = ["build", "--release", "--package", "authmesh-server"];
-        shell::run(tools.cargo(workspace).args(build_server))?;
-    }
-    shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bins"]))?;
-    // Only the traffic of `busy` is too heavy for a debug build of the suite and its service.
-    let program = if options.selects_busy() {
-        shell::run(
-            tools
-                .cargo(workspace)
-                .args(["build", "--release", "--package=authmesh-chaos"]),
-        )?;
-        "release/chaos"
+
+    let profile = if runs_scenarios {
+        build_for_scenarios(workspace, &tools)?;
+        "release"
     } else {
-        "debug/chaos"
+        shell::run(tools.cargo(workspace).args(["build", "--workspace", "--bins"]))?;
+        "debug"
     };
-    let mut suite = tools.program(workspace, workspace.target().join(program));
+    let mut suite = tools.program(workspace, workspace.target().join(profile).join("chaos"));
     suite.env("AUTHMESH_BIN", workspace.target().join("release/authmesh"));
+    if runs_scenarios && options.has_flag("--all") && std::env::var_os(PREVIOUS_VARIABLE).is_none() {
+        let release = previous::last_release(workspace, &tools)?;
+        let server = previous::build_server(workspace, &tools, &release, Profile::Release)?;
+        suite.env(PREVIOUS_VARIABLE, server);
+    }
+
     let status = suite.args(&options.arguments).status();
     let status = status.map_err(|error| Error(format!("could not start the chaos suite: {error}")))?;
     Ok(match status.code() {
@@ -82,4 +77,17 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
         Some(2) => Exit::Unusable,
         _ => Exit::Failed,
     })
+}
+
+/// Whatever the report measures is a release build. Separate builds keep the suite's features out of the server.
+fn build_for_scenarios(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    for package in ["authmesh-server", "authmesh-chaos"] {
+        shell::run(
+            tools
+                .cargo(workspace)
+                .args(["build", "--release", "--package", package]),
+        )?;
+    }
+    // It builds the packages that the workers use.
+    shell::run(tools.cargo(workspace).args(["build", "--package", "authmesh-dist"]))
 }
