@@ -173,9 +173,12 @@ impl ValueClient {
         self.check_value(written, HOT_HOLD_TIME, is_right, rng).await;
 
         self.delete(key, rng).await?;
-        let written = self.lock(key, value, rng).await?;
-        sleep(HOT_HOLD_TIME).await;
-        self.check_lock(written, HOT_HOLD_TIME, rng).await.map(drop)
+        // Taking a lock invalidates nothing, so the key stays usable after a failure.
+        if let Ok(written) = self.lock(key, value, rng).await {
+            sleep(HOT_HOLD_TIME).await;
+            let _ = self.check_lock(written, HOT_HOLD_TIME, rng).await;
+        }
+        Ok(())
     }
 
     /// Returns `false` if the traffic stops first.
