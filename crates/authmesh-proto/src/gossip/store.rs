@@ -259,6 +259,14 @@ impl StatementStore {
 }
 
 fn search(queue: &VecDeque<StatementSpan>, counter: u64) -> Result<usize, usize> {
+    // Counters rarely have gaps, and each step of a binary search misses the CPU's cache.
+    let Some(distance) = queue.back().and_then(|last| last.counter.checked_sub(counter)) else {
+        return Err(queue.len());
+    };
+    let guess = (queue.len() as u64 - 1).saturating_sub(distance) as usize;
+    if queue[guess].counter == counter {
+        return Ok(guess);
+    }
     queue.binary_search_by_key(&counter, |span| span.counter)
 }
 

@@ -179,6 +179,10 @@ impl ChannelState {
 
     /// The index in `recent`. It is sorted, because a position's `id` is a Redis stream ID, and those only grow.
     fn find_recent(&self, position: &Position) -> Option<usize> {
+        // Most positions are new, and each step of a binary search misses the CPU's cache.
+        if self.recent.back()?.0.id < position.id {
+            return None;
+        }
         let index = self.recent.partition_point(|(entry, _)| entry.id < position.id);
         self.recent
             .get(index)
