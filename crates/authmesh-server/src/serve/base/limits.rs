@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::files::ConnectionLimits;
 
-const CACHE_API_BACKLOG_WAIT: Duration = Duration::from_secs(1);
+/// A write may then wait another second for its slot, and its refusal should come within two.
+const CACHE_API_BACKLOG_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
