@@ -55,8 +55,11 @@ fn half_of_the_cluster_recovers_after_redis_was_emptied() {
 fn a_removed_node_that_alone_has_redis_takes_the_others_for_crashed() {
     let tally = assert_seeds_hold(0..2, |seed| {
         let mut scenario = Scenario::trap(seed, Trap::RedisAlone);
-        let cut_at = scenario.faults[0].0;
-        scenario.faults.push((cut_at - MS / 10, Fault::Forget(2)));
+        // The others keep Redis until the node has noticed its removal, so they have its last statements.
+        let (split_at, _) = scenario.faults.last_mut().unwrap();
+        *split_at -= 2 * SECOND;
+        let forget_at = *split_at + MS;
+        scenario.faults.push((forget_at, Fault::Forget(2)));
         scenario.write_rate = 300;
         scenario
     });
