@@ -114,6 +114,15 @@ async fn a_new_node_gets_an_invalidation_from_just_before_a_loss_that_its_origin
     assert_eq!(c.mesh.stats().counts.gossip_applied, 1);
 }
 
+/// Returns the new node, which was spared the old one's invalidations.
+async fn replace(testbed: &Testbed, old: Site) -> Site {
+    let new = testbed.site("b").await;
+    pass(SETTLED_WITHIN).await;
+    old.mesh.leave().await;
+    pass(SETTLED_WITHIN).await;
+    new
+}
+
 /// The only member is a spared node. It has replaced a node that removed the key.
 async fn cluster_after_deploy(testbed: &Testbed) -> Site {
     let a = testbed.site("a").await;
@@ -121,12 +130,7 @@ async fn cluster_after_deploy(testbed: &Testbed) -> Site {
     for _ in 0..MANY {
         cache(&a.mesh).remove(KEY).await.unwrap();
     }
-
-    let b = testbed.site("b").await;
-    pass(SETTLED_WITHIN).await;
-    a.mesh.leave().await;
-    pass(SETTLED_WITHIN).await;
-    b
+    replace(testbed, a).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,12 +164,14 @@ async fn a_member_at_another_primary_delays_a_start_by_one_poll() {
     assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
 }
 
+/// The new node gets only anchors. An invalidation that it gets in an outage, it may commit before its search ends.
 #[tokio::test(start_paused = true)]
-async fn a_value_survives_a_start_in_an_outage_after_a_deploy() {
+async fn a_value_from_before_a_deploy_survives_a_start_in_an_outage() {
     let testbed = Testbed::new();
-    let b = cluster_after_deploy(&testbed).await;
-    store(&b, "kept").await;
-    pass(SETTLED_WITHIN).await;
+    let a = testbed.site("a").await;
+    until("a is coherent", || a.is_coherent()).await;
+    store(&a, "kept").await;
+    let _b = replace(&testbed, a).await;
 
     testbed.cluster.set_available(false);
     let c = testbed.site("c").await;
