@@ -4,10 +4,12 @@
 //! a bounded list and evicts different ones. Older releases compare the gone runs too, so they get a digest of both.
 
 use alloc::collections::{BTreeSet, VecDeque};
+use core::time::Duration;
 
 use super::Gossip;
 use super::view::View;
 use crate::ident::Origin;
+use crate::time::Moment;
 
 pub(super) const MAX_GONE: usize = 4096;
 /// A feature flag in a member's list of supported versions (`speaks`): the member compares views by members only.
@@ -122,12 +124,16 @@ impl View {
 
     /// The digest to send to a member. If the member may have missed a removal, or its view still has a gone run, the
     /// digest includes the gone runs, so that the member notices the difference and fetches this view.
-    pub(super) fn digest_for(&self, requester: &Origin) -> u64 {
+    ///
+    /// The same holds for a new member. If it learned of an old gone run only after joining, it would have to wait for
+    /// that run's lease, and could complete no receipt meanwhile.
+    pub(super) fn digest_for(&self, now: Moment, requester: &Origin, lease: Duration) -> u64 {
         let digests = self.digests();
         let member = self.members.get(requester);
         let compares_members = member.is_some_and(|member| member.speaks.versions.contains(&COMPARES_MEMBERS));
         let lists_gone_run = member.is_some_and(|member| member.lists_gone_run);
-        if compares_members && !self.removed.is_unaware(requester) && !lists_gone_run {
+        let is_new = member.is_some_and(|member| now.since(member.added_at) < lease);
+        if compares_members && !self.removed.is_unaware(requester) && !lists_gone_run && !is_new {
             digests.members
         } else {
             digests.all

@@ -80,7 +80,7 @@ impl Gossip {
             knows_you: self.view.contains(&requester) && !self.view.blocks_bootstrap(),
             coherent: self.view.is_coherent(now, self.redis_lease_until, &self.config),
             joined: self.view.joined,
-            view: self.view.digest_for(&requester),
+            view: self.view.digest_for(now, &requester, self.config.lease),
             // Milliseconds since this node or a member last proved that it had everything in Redis.
             redis_age: self.view.newest_proof.and_then(|at| {
                 let age = now.since(at).as_nanos().div_ceil(1_000_000);

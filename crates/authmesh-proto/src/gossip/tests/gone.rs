@@ -3,7 +3,7 @@
 use core::time::Duration;
 use std::vec::Vec;
 
-use super::net::{Net, config, member_info};
+use super::net::{Net, config, expecting, member_info};
 use crate::gossip::Input;
 use crate::ident::Origin;
 
@@ -90,4 +90,44 @@ fn a_member_that_missed_a_leave_message_learns_of_it_from_the_others() {
     assert_eq!(net.node(2).gossip.members().count(), 1);
     assert!(net.coherent(1));
     assert!(net.coherent(2));
+}
+
+/// One node that knows of a gone run.
+fn after_a_run_has_ended() -> Net {
+    let mut net = Net::connected(1, &expecting(1));
+    end(&mut net, 0..1);
+    net.secs(1);
+    net
+}
+
+#[test]
+fn a_run_that_ended_before_a_node_joined_delays_none_of_its_receipts() {
+    let mut net = after_a_run_has_ended();
+    // The member has the new node's features before it gets the node's first poll.
+    net.start(2, config());
+    let speaks = net.node(2).gossip.config.speaks.clone();
+    let new_member = net.node_mut(1).gossip.view.get_mut(&member_info(2).origin);
+    new_member.expect("a member").speaks = speaks;
+    net.secs(5);
+
+    // Node 2 learns of the next member from the view of node 1, before SWIM reports it.
+    let second = net.nodes.remove(&2).expect("a node");
+    net.start(3, config());
+    net.nodes.insert(2, second);
+    net.run(2 * config().period);
+    net.input(2, Input::Up(member_info(3)));
+    net.input(3, Input::Up(member_info(2)));
+    net.secs(1);
+
+    let id = net.revoke(2, "alice");
+    net.run(Duration::from_millis(100));
+    assert!(net.node(2).everywhere.contains(&id));
+}
+
+#[test]
+fn fetching_the_gone_runs_delays_the_confirmation_of_a_new_node_by_no_round() {
+    let mut net = after_a_run_has_ended();
+    net.start(2, config());
+    net.run(config().period / 2);
+    assert_eq!(net.node(2).gossip.unconfirmed_members().count(), 0);
 }
