@@ -25,7 +25,7 @@ use serde_json::value::RawValue;
 use super::rest::handler_types::{reject_body, reject_body_except, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
-use super::write_limit::{Slot, WriteLimit};
+use super::write_limit::WriteLimit;
 use crate::config::parse_duration;
 use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
@@ -137,15 +137,19 @@ impl CacheApiState {
         Ok((self.cache(&namespace)?, key))
     }
 
-    /// Call this after reading the request, so that a slow client holds no slot.
-    async fn admit_write(&self, cache: &Cache<Box<RawValue>>) -> Result<Slot<'_>, Problem> {
-        self.write_limit.admit().await.ok_or_else(|| {
+    /// Runs a write once it has a slot. Call this after reading the request, so that a slow client holds no slot.
+    ///
+    /// The write's large future is created only then, so that thousands of waiting requests stay small.
+    async fn run_write<T, F>(&self, cache: &Cache<Box<RawValue>>, write: impl FnOnce() -> F) -> Result<T, Problem>
+    where
+        F: Future<Output = Result<T, Problem>>,
+    {
+        let Some(_slot) = self.write_limit.admit().await else {
             count_refusal(cache);
-            Problem::new(
-                problem::BUSY,
-                "too many cache writes, and this one had no effect: try again",
-            )
-        })
+            let detail = "too many cache writes, and this one had no effect: try again";
+            return Err(Problem::new(problem::BUSY, detail));
+        };
+        Box::pin(write()).await
     }
 }
 
@@ -236,14 +240,16 @@ async fn write(
     let entry = options.tags.into_iter().fold(entry, CacheValue::tag);
     let is_only_if_absent = is_only_if_absent(&headers)?;
 
-    let _slot = app.admit_write(&cache).await?;
-    if !is_only_if_absent {
-        respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?)
-    } else if cache.insert_if_absent(key, entry).await? {
-        Ok(StatusCode::NO_CONTENT.into_response())
-    } else {
-        Ok(StatusCode::PRECONDITION_FAILED.into_response())
-    }
+    app.run_write(&cache, || async {
+        if !is_only_if_absent {
+            respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?)
+        } else if cache.insert_if_absent(key, entry).await? {
+            Ok(StatusCode::NO_CONTENT.into_response())
+        } else {
+            Ok(StatusCode::PRECONDITION_FAILED.into_response())
+        }
+    })
+    .await
 }
 
 fn is_only_if_absent(headers: &HeaderMap) -> Result<bool, Problem> {
@@ -270,12 +276,14 @@ fn respond_to_insert(outcome: InsertOutcome) -> Result<Response, Problem> {
 
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
-    let _slot = app.admit_write(&cache).await?;
-    let is_committed = cache.remove(&key).await?;
-    // The key may also name a counter, which `reset` deletes. If Redis is unavailable, the response says that the
-    // change is not committed, so the caller retries.
-    let is_reset = cache.reset(&key).await.is_ok() || app.mesh.health().redis == RedisHealth::NotUsed;
-    Ok(Json(json!(ChangeResult::new(is_committed && is_reset))))
+    app.run_write(&cache, || async {
+        let is_committed = cache.remove(&key).await?;
+        // The key may also name a counter, which `reset` deletes. If Redis is unavailable, the response says that the
+        // change is not committed, so the caller retries.
+        let is_reset = cache.reset(&key).await.is_ok() || app.mesh.health().redis == RedisHealth::NotUsed;
+        Ok(Json(json!(ChangeResult::new(is_committed && is_reset))))
+    })
+    .await
 }
 
 /// Invalidates the entries with any of the tags, or else the whole namespace.
@@ -289,15 +297,17 @@ async fn invalidate(
     let tags = QueryOptions::read(query, &["tag"])?.tags;
     let cache = app.cache(&namespace)?;
 
-    let _slot = app.admit_write(&cache).await?;
-    if tags.is_empty() {
-        return Ok(Json(json!(ChangeResult::new(cache.clear().await?))));
-    }
-    let mut is_committed = true;
-    for tag in tags {
-        is_committed &= cache.invalidate_tag(&tag).await?;
-    }
-    Ok(Json(json!(ChangeResult::new(is_committed))))
+    app.run_write(&cache, || async {
+        if tags.is_empty() {
+            return Ok(Json(json!(ChangeResult::new(cache.clear().await?))));
+        }
+        let mut is_committed = true;
+        for tag in tags {
+            is_committed &= cache.invalidate_tag(&tag).await?;
+        }
+        Ok(Json(json!(ChangeResult::new(is_committed))))
+    })
+    .await
 }
 
 /// Needs no slot: like a read, it is one call to Redis that no other node has to apply.

@@ -18,7 +18,8 @@ use crate::serve::base::task;
 pub(crate) const MAX_SLOTS: usize = 8;
 /// A node that needs longer to handle its ready events has no spare time, and halves its slots.
 const MAX_LAG: Duration = Duration::from_millis(20);
-pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
+/// A refusal should come within 2 s, also if the connection has waited first and the node is short of CPU.
+pub(crate) const MAX_WAIT: Duration = Duration::from_millis(800);
 /// Bounds the memory of waiting requests.
 pub(crate) const MAX_WAITING: usize = 4096;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::files::ConnectionLimits;
 
-/// A write may then wait another second for its slot, and its refusal should come within two.
+/// A write then waits for its slot too, and its refusal should come within 2 s.
 const CACHE_API_BACKLOG_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Clone, Copy)]

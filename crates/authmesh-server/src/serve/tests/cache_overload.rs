@@ -163,7 +163,7 @@ async fn under_overload_each_write_is_stored_or_has_no_effect() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_kind_of_write_is_refused_after_a_second() {
+async fn each_kind_of_write_is_refused_after_its_wait() {
     for (method, path, headers) in [
         ("PUT", "carts/alice", &[][..]),
         ("PUT", "carts/bob", &[("If-None-Match", "*")]),
