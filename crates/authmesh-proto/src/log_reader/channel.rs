@@ -136,11 +136,11 @@ impl ChannelState {
     pub(super) fn due(&self) -> Option<Moment> {
         match self.phase {
             Phase::Suspect { due } => Some(due),
-            Phase::Current if self.anchor.is_some() => {
-                let can_wait = !self.dirty && self.reload_at.is_none();
-                let read_at = self.anchor.filter(|_| can_wait).map(|anchor| anchor.read_at());
-                read_at.max(Some(self.next_repair))
+            // The anchor is read before any other repair, so it must not hold one up.
+            Phase::Current if self.anchor.is_some() && (self.dirty || self.reload_at.is_some()) => {
+                Some(self.next_repair)
             }
+            Phase::Current if self.anchor.is_some() => self.anchor.map(|anchor| anchor.read_at().max(self.next_repair)),
             Phase::Current if self.dirty => {
                 let start = self.next_epoch_start.max(self.next_repair);
                 Some(self.reload_at.map_or(start, |at| at.min(start)))

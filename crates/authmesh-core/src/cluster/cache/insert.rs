@@ -68,7 +68,7 @@ impl CacheState {
         let deadline = Instant::now() + COMMIT_WAIT;
         let is_in_log = self.invalidate_through_log(name, deadline).await?;
         // Another node's earlier invalidation must not delete the new value either.
-        let mut catch_up = CatchUp::begin(node).await_search_until(deadline);
+        let mut catch_up = CatchUp::begin(node).with_search_deadline(deadline);
         let lagging_channel = catch_up.find_lagging_channel(&name, &value.tags).await;
 
         let captured = self.capture();

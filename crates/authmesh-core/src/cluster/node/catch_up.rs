@@ -36,7 +36,7 @@ impl<'a> CatchUp<'a> {
     }
 
     /// Waits longer if a search of the logs may still find the entries, as in a new node's first second.
-    pub(crate) fn await_search_until(mut self, deadline: Instant) -> Self {
+    pub(crate) fn with_search_deadline(mut self, deadline: Instant) -> Self {
         self.search_deadline = self.deadline.max(deadline);
         self
     }

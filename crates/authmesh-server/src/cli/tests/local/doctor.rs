@@ -1,5 +1,7 @@
 //! Tests of `authmesh doctor` with a running node.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use crate::cli::tests::stub::Stub;
@@ -28,6 +30,13 @@ fn findings(status: u16, health: &Value) -> Vec<String> {
         .filter(|check| check["topic"] == "node")
         .map(|check| format!("{} {}", word(check, "level"), word(check, "what")))
         .collect()
+}
+
+fn first_check(config: &Path, topic: &str) -> Value {
+    let output = authmesh(&["doctor", "--json", "--config", config.to_str().unwrap()]).run();
+    let report = output.json();
+    let mut checks = report["checks"].as_array().unwrap().iter();
+    checks.find(|check| check["topic"] == topic).unwrap().clone()
 }
 
 #[test]
@@ -76,11 +85,7 @@ fn doctor_says_why_it_checks_no_running_node() {
             stub.url
         );
         std::fs::write(&file, text).unwrap();
-        let report = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
-            .run()
-            .json();
-        let mut checks = report["checks"].as_array().unwrap().iter();
-        let finding = &checks.find(|check| check["topic"] == "node").unwrap()["what"];
+        let finding = &first_check(&file, "node")["what"];
         assert!(finding.as_str().unwrap().contains(reason), "{finding}");
     }
 }
@@ -143,14 +148,7 @@ fn doctor_fails_if_the_snapshot_keeps_the_node_from_starting() {
             stub.url
         );
         std::fs::write(&file, text).unwrap();
-        let report = authmesh(&["doctor", "--json", "--config", file.to_str().unwrap()])
-            .run()
-            .json();
-        let mut checks = report["checks"].as_array().unwrap().iter();
-        assert_eq!(
-            checks.find(|check| check["topic"] == "snapshot").unwrap()["level"],
-            level
-        );
+        assert_eq!(first_check(&file, "snapshot")["level"], level);
         assert_eq!(folder.path().read_dir().unwrap().count(), 1, "no file is left behind");
     }
 }
