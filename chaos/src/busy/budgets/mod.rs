@@ -34,7 +34,9 @@ const REDIS_RETRY_TIME: Duration = Duration::from_secs(5);
 const LOG_REPAIR_TIME: Duration = Duration::from_secs(10);
 const DATABASE_RETRY_TIME: Duration = Duration::from_secs(5);
 /// How long a write waits at the cache API before it is refused.
-const MAX_WRITE_WAIT: Duration = Duration::from_secs(1);
+const MAX_WRITE_WAIT: Duration = Duration::from_millis(800);
+/// How long a write waits for its commit.
+const MAX_STORE_TIME: Duration = Duration::from_secs(2);
 
 /// The reason of a `DELETE` that some nodes will only apply later.
 pub(super) const UNCONFIRMED: &str = "unconfirmed";
@@ -161,7 +163,8 @@ impl PastFault {
             FaultKind::CrashLoop => {
                 self.crashed.contains(&failure.target) && !failure.is_missing() && since_end.is_zero()
             }
-            FaultKind::Failover | FaultKind::NoRedis => failure.is_lost_write() && since_end < REDIS_RETRY_TIME,
+            FaultKind::Failover => failure.is_lost_write() && since_end < REDIS_RETRY_TIME,
+            FaultKind::NoRedis => failure.is_lost_write() && since_end < REDIS_RETRY_TIME && !self.lies_within(failure),
             FaultKind::EmptiedRedis => failure.is_lost_write() && since_end < LOG_REPAIR_TIME,
             FaultKind::NoProvider => self.needs_provider(failure) && since_end < PROVIDER_RETRY_TIME,
             FaultKind::NoDatabase => self.needs_database(failure) && since_end < DATABASE_RETRY_TIME,
@@ -169,6 +172,12 @@ impl PastFault {
                 failure.is_api_write() && is_refusal(&failure.reason) && since_end < MAX_WRITE_WAIT
             }
         }
+    }
+
+    /// Whether an item was stored before this fault, and looked for only after it.
+    fn lies_within(&self, failure: &Failure) -> bool {
+        let was_stored_before = failure.during.start + MAX_STORE_TIME < self.during.start;
+        was_stored_before && failure.during.end >= self.during.end + REDIS_RETRY_TIME
     }
 
     fn needs_provider(&self, failure: &Failure) -> bool {

@@ -121,6 +121,15 @@ fn only_a_fault_of_redis_may_lose_a_value_or_a_lock() {
 }
 
 #[test]
+fn a_redis_that_keeps_its_data_may_not_lose_an_earlier_value() {
+    assert_eq!(faults_that_allow(&missing(Item::Value, 990, 114)), REDIS_FAULTS);
+    assert_eq!(
+        faults_that_allow(&missing(Item::Value, 990, 115)),
+        [Failover, EmptiedRedis]
+    );
+}
+
+#[test]
 fn a_value_may_be_missing_only_if_it_existed_before_redis_had_recovered() {
     for (stored_second, faults) in [
         (939, &[][..]),
