@@ -210,11 +210,10 @@ impl Node {
         })
     }
 
-    /// Every second read has entries that are missing or unreadable, as after the removal of an encryption key.
     fn open_history(&self, entries: &[Rc<Entry>]) -> Vec<OpenedEntry> {
         let mut opened: Vec<_> = entries.iter().map(|entry| self.open(entry)).collect();
         let mut rng = self.shared.rng.borrow_mut();
-        if rng.below(2) == 0 {
+        if self.has_damaged_history && rng.below(2) == 0 {
             opened.retain(|_| rng.below(8) != 0);
             for entry in opened.iter_mut().filter(|_| rng.below(8) == 0) {
                 entry.payload = OpenedPayload::Refused(Refused::Statement(StatementError::UnknownKind(0)));

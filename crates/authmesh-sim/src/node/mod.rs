@@ -104,6 +104,8 @@ pub struct Setup {
     pub rules: EnabledRules,
     /// Whether the node runs an older software version.
     pub is_older: bool,
+    /// Whether every second read of a log's history has missing or unreadable entries, as after the removal of a key.
+    pub has_damaged_history: bool,
     /// The longest lifetime of tokens that it accepts, in hours.
     pub max_token_hours: u16,
     /// The encryption keys. The first one encrypts.
@@ -236,6 +238,7 @@ pub struct Node {
     shards: usize,
     keys: Rc<Vec<CacheKey>>,
     max_token_hours: u16,
+    has_damaged_history: bool,
     sealing: KeyRingState,
     was_coherent: bool,
     has_snapshot: bool,
@@ -263,6 +266,7 @@ impl Node {
             rules,
             is_older,
             max_token_hours,
+            has_damaged_history,
             ring,
             bounds,
             mut gossip,
@@ -327,6 +331,7 @@ impl Node {
             shards,
             keys,
             max_token_hours,
+            has_damaged_history,
             sealing: KeyRingState::new(ring, is_older || rules.has_defect(Defect::KeysNeeded)),
             was_coherent: false,
             has_snapshot: false,

@@ -160,6 +160,9 @@ pub struct Scenario {
     /// simulation: a cache invalidation is lost if its sender dies before it commits again at the new primary, and the
     /// nodes may start one more epoch than the simulation's checker allows.
     pub deposed_writes: bool,
+    /// The nodes that stay with a former primary until it ends, while the others switch at once. `None`: each node
+    /// switches at a random time.
+    pub deposed_followers: Option<Vec<usize>>,
     /// The mean time between two requests of the workload.
     pub call_interval: Nanos,
     /// The maximum clock drift, in parts per million.
@@ -228,6 +231,7 @@ impl Scenario {
             appends_log_only: seed % 2 == 1,
             checks_log_only: false,
             deposed_writes: false,
+            deposed_followers: None,
             load_failure_rate: 20,
             call_interval: *pick(&mut rng, &[4 * MS, 10 * MS, 25 * MS]),
             drift: *pick(&mut rng, &[0, 50, MAX_DRIFT]),

@@ -189,8 +189,11 @@ impl World {
         }
         self.on_failover(shard, &lost);
         for node in 0..self.hosts.len() {
-            let switch_at = self.now + self.rng.below(linger);
-            let alternates = self.rng.per_mille(200);
+            let (switch_at, alternates) = match &self.scenario.deposed_followers {
+                Some(followers) if followers.contains(&node) => (until, false),
+                Some(_) => (self.now, false),
+                None => (self.now + self.rng.below(linger), self.rng.per_mille(200)),
+            };
             let never_switches = self.has_defect(Defect::DeposedFollowed) && node % 2 == 0;
             if alternates {
                 // The node's calls alternate between the two primaries, so it may see the new epoch and then the old
@@ -298,6 +301,8 @@ impl World {
                 defect: is_older.then_some(Defect::ExpiredReturn).or(self.rules.defect),
             },
             is_older,
+            // A backfill cannot supply an entry that it cannot read.
+            has_damaged_history: self.scenario.rolled_back_at.is_none(),
             max_token_hours: self.hosts[node].max_token_hours,
             ring: self.ring.clone(),
             bounds: self.scenario.bounds,
