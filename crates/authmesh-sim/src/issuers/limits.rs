@@ -37,7 +37,7 @@ pub(super) const ABSENT_KID_TTL: Nanos = nanos(POLICY.absent_lifetime);
 pub(super) const REPLACED_WITHIN: Nanos = nanos(POLICY.unknown_kid_period) + MAX_CALLER_WAIT;
 
 /// How long a withdrawn key may be accepted while the issuer is available, given the `max_age` of its JWKS. Source:
-/// "within 10 min by default" in docs/providers/overview.md, and [`KeyPolicy::lifetime_ceiling`].
+/// "Key rotations" in docs/providers/overview.md, and [`KeyPolicy::lifetime_ceiling`].
 pub(super) fn withdrawn_within(max_age: Option<Duration>) -> Nanos {
     nanos(POLICY.lifetime(max_age) + MAX_SKEW) + MAX_CALLER_WAIT
 }

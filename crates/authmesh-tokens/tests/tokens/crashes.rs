@@ -1,4 +1,4 @@
-//! A node crashes after each step of each flow, and must leave one of the states that `docs/token-records.md` lists.
+//! A node crashes after each step of each flow, and must leave one of the states that its test allows.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
