@@ -164,7 +164,7 @@ async fn a_member_at_another_primary_delays_a_start_by_one_poll() {
     assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
 }
 
-/// The new node gets only anchors. An invalidation that it gets in an outage, it may commit before its search ends.
+/// The new node gets only anchors. If it got the invalidation, its commit could overtake its search of the log.
 #[tokio::test(start_paused = true)]
 async fn a_value_from_before_a_deploy_survives_a_start_in_an_outage() {
     let testbed = Testbed::new();
