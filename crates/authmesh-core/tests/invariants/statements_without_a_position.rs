@@ -181,12 +181,13 @@ async fn a_node_that_joined_during_an_outage_searches_the_log_afterwards() {
     testbed.cluster.set_available(false);
     let c = testbed.site("c").await;
     pass(Duration::from_secs(30)).await;
+    // Redis returns just after a retry, because one that is due before the search would be committed.
+    c.wire.faults().next_completion(Op::Commit).await;
     let failed_commits = c.wire.faults().calls(Op::Commit);
     testbed.cluster.set_available(true);
 
     until("the log has all of it", || unpositioned(&c) == 0).await;
-    // One retry may come before the search.
-    assert!(c.wire.faults().calls(Op::Commit) - failed_commits <= 1);
+    assert_eq!(c.wire.faults().calls(Op::Commit), failed_commits);
 }
 
 /// A node misses a loss of all data, and an invalidation in the new epoch. Returns whether it then commits anything.
