@@ -104,7 +104,29 @@ fn rollouts_beside_deposed_primary(seed: u64) -> Scenario {
     }
 }
 
-/// "Omitted invalidations" in the proofs describes the hole that a few of these seeds reach.
+#[test]
+#[ignore = "fails: a few seeds reach the hole that the proofs describe under \"Omitted invalidations\""]
+fn rollouts_beside_a_deposed_primary_hold() {
+    assert_seeds_hold(0..SEEDS, rollouts_beside_deposed_primary);
+}
+
+/// The second of those updates returns to the older release.
+fn rollback_beside_deposed_primary(seed: u64) -> Scenario {
+    let scenario = rollouts_beside_deposed_primary(seed);
+    Scenario {
+        older_nodes: scenario.nodes,
+        rolled_back_at: scenario.faults.last().map(|(at, _)| *at),
+        ..scenario
+    }
+}
+
+#[test]
+#[ignore = "a few seeds can reach the same hole"]
+fn a_rollback_beside_a_deposed_primary_holds() {
+    assert_seeds_hold(0..SEEDS, rollback_beside_deposed_primary);
+}
+
+/// Keeps the other invariants checked, and that hole from growing.
 #[test]
 fn rollouts_beside_a_deposed_primary_lose_at_most_omitted_invalidations() {
     let violations = (0..SEEDS).filter_map(|seed| violated(&rollouts_beside_deposed_primary(seed), None));
