@@ -7,7 +7,7 @@ use authmesh_proto::log::Payload;
 use authmesh_redis::RedisAdapter;
 use authmesh_test_support::redis_cluster::RedisCluster;
 
-use super::{adapter, config, shared};
+use super::{adapter, config, replicating_config, shared};
 use crate::batches::{begin_all, commit_batch, outcomes_of};
 use crate::fixture::{
     SLOT, commit_ok, eventually, invalidation, invalidation_in, patient, revocation, revocation_commit, soon, table,
@@ -21,7 +21,7 @@ const COMMIT_CONNECTIONS: usize = 8;
 
 /// An adapter that has started the logs of [`NEIGHBORS`], and their primary.
 async fn with_logs(cluster: &RedisCluster) -> (Arc<RedisAdapter>, usize) {
-    let adapter = adapter(patient(config(cluster))).await;
+    let adapter = adapter(replicating_config(cluster)).await;
     for channel in NEIGHBORS {
         commit_ok(&adapter, invalidation_in(channel)).await;
     }
@@ -35,7 +35,7 @@ async fn wait_calls(cluster: &RedisCluster, server: usize) -> usize {
 #[tokio::test]
 async fn commits_in_one_call_wait_for_one_replica_together() {
     let cluster = shared().await;
-    let adapter = adapter(patient(config(&cluster))).await;
+    let adapter = adapter(replicating_config(&cluster)).await;
     let first = commit_ok(&adapter, invalidation(0)).await;
     let primary = cluster.primary_of(SLOT).await;
     let batch = (1..20).map(invalidation).collect();

@@ -9,10 +9,11 @@ use authmesh_proto::log::Payload;
 use authmesh_redis::{ConnectError, RedisAdapter, RedisConfig};
 use tokio_stream::StreamExt;
 
-use super::{adapter, config, shared};
+use super::{adapter, config, replicating_config, shared};
+use crate::batches::begin_all;
 use crate::fixture::{
-    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, nonce, revocation, revocation_commit,
-    soon, start_epoch, subscribe, table, unique, wait_until_broken, wait_until_notified,
+    LONG_TTL, SLOT, channel, commit_ok, entry, eventually, head, invalidation, nonce, patient, revocation,
+    revocation_commit, soon, start_epoch, subscribe, table, unique, wait_until_broken, wait_until_notified,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -36,48 +37,46 @@ async fn a_cluster_is_found_by_any_address_and_has_one_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unconfirmed_replication_is_reported_in_time() {
+async fn a_commit_reports_that_a_frozen_replica_has_not_confirmed_it() {
     let cluster = shared().await;
-    let adapter = adapter(config(&cluster)).await;
-    let done = adapter.commit(invalidation(1)).await.unwrap();
-    assert_eq!(done.replicas, 1);
+    let adapter = adapter(patient(config(&cluster))).await;
+    let is_confirmed = async || adapter.commit(invalidation(1)).await.unwrap().replicas == 1;
+    eventually("the replica confirms", is_confirmed).await;
 
     let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     cluster.pause(replica);
     let began = Instant::now();
-    let done = adapter.commit(invalidation(1)).await.unwrap();
-    assert_eq!(done.replicas, 0, "the replica is frozen");
+    let done = soon("the commit", adapter.commit(invalidation(1))).await.unwrap();
+    assert_eq!(done.replicas, 0);
     assert!(
         began.elapsed() >= Duration::from_millis(90),
         "the commit waits for the replica"
     );
-    // Reads use another connection, so twenty commits that wait for the replica do not delay them.
-    let commits: Vec<_> = (0..20)
-        .map(|n| {
-            let adapter = adapter.clone();
-            tokio::spawn(async move { adapter.commit(invalidation(n)).await })
-        })
-        .collect();
-    let mut reads = Vec::new();
-    while !commits.iter().all(tokio::task::JoinHandle::is_finished) {
-        let began = Instant::now();
-        Store::read(&*adapter, entry(1)).await.unwrap();
-        reads.push(began.elapsed());
-    }
-    for commit in commits {
-        assert_eq!(commit.await.unwrap().unwrap().replicas, 0);
-    }
-    reads.sort();
-    let usual = reads[reads.len() / 2];
-    assert!(usual < Duration::from_millis(95), "reads wait for a replica: {usual:?}");
+
     cluster.resume(replica);
-    eventually("the replica confirms again", async || {
-        adapter
-            .commit(invalidation(1))
-            .await
-            .is_ok_and(|done| done.replicas == 1)
+    eventually("the replica confirms again", is_confirmed).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_passes_a_commit_that_waits_for_the_replica() {
+    let cluster = shared().await;
+    let adapter = adapter(replicating_config(&cluster)).await;
+    commit_ok(&adapter, invalidation(1)).await;
+    let primary = cluster.primary_of(SLOT).await;
+    let replica = cluster.replica_of(primary).await;
+
+    cluster.pause(replica);
+    let commit = begin_all(&adapter, vec![invalidation(1)]).await.remove(0);
+    eventually("the commit waits for the replica", async || {
+        let clients = cluster.cli(primary, &["INFO", "clients"]).await.unwrap();
+        clients.contains("blocked_clients:1")
     })
     .await;
+    soon("the read", Store::read(&*adapter, entry(1))).await.unwrap();
+    assert!(!commit.is_finished());
+
+    cluster.resume(replica);
+    assert_eq!(soon("the commit", commit).await.unwrap().unwrap().replicas, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,13 +12,14 @@ mod tracking;
 mod values;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use authmesh_redis::{RedisAdapter, RedisConfig};
 use authmesh_test_support::redis_cluster::RedisCluster;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::server::new_cluster;
+use crate::server::{new_cluster, patient};
 
 /// The clusters that no test uses now. They end with the test process.
 static IDLE: Mutex<Vec<RedisCluster>> = Mutex::new(Vec::new());
@@ -68,6 +69,11 @@ pub(crate) fn config(cluster: &RedisCluster) -> RedisConfig {
     let urls = cluster.urls();
     let config = RedisConfig::new(&urls[0]).unwrap().seeds(&urls[1..]).unwrap();
     config.cluster(new_cluster())
+}
+
+/// Commits wait until the replica has confirmed them, which takes longer than the default on a busy machine.
+pub(crate) fn replicating_config(cluster: &RedisCluster) -> RedisConfig {
+    patient(config(cluster)).replica_wait(Duration::from_secs(30))
 }
 
 pub(crate) async fn adapter(config: RedisConfig) -> Arc<RedisAdapter> {
