@@ -20,12 +20,15 @@ pub(crate) const MAX_SLOTS: usize = 8;
 const MAX_LAG: Duration = Duration::from_millis(20);
 /// A refusal should come within 2 s, also if the connection has waited first and the node is short of CPU.
 pub(crate) const MAX_WAIT: Duration = Duration::from_millis(800);
+/// A burst of this size always finds room.
+const MIN_QUEUE_LENGTH: usize = 512;
 /// Bounds the memory of waiting requests.
-pub(crate) const MAX_WAITING: usize = 4096;
+const MAX_QUEUE_LENGTH: usize = 4096;
 
 #[derive(Debug)]
 pub(crate) struct WriteLimit {
     mesh: AuthMesh,
+    queue_length: usize,
     free_slots: Semaphore,
     state: Mutex<State>,
 }
@@ -52,9 +55,11 @@ pub(crate) struct Slot<'a> {
 struct Waiting<'a>(&'a WriteLimit);
 
 impl WriteLimit {
-    pub(crate) fn new(mesh: AuthMesh) -> Arc<Self> {
+    /// Waiting writes may occupy half of the listener's `connections`. The rest remain for reads and refusals.
+    pub(crate) fn new(mesh: AuthMesh, connections: usize) -> Arc<Self> {
         Arc::new(Self {
             mesh,
+            queue_length: (connections / 2).clamp(MIN_QUEUE_LENGTH, MAX_QUEUE_LENGTH),
             free_slots: Semaphore::new(MAX_SLOTS),
             state: Mutex::new(State {
                 round: 0,
@@ -86,9 +91,13 @@ impl WriteLimit {
         })
     }
 
+    pub(crate) fn is_full(&self) -> bool {
+        self.state.lock().waiting_writes == self.queue_length
+    }
+
     fn begin_waiting(self: &Arc<Self>) -> Option<Waiting<'_>> {
         let mut state = self.state.lock();
-        if state.waiting_writes == MAX_WAITING {
+        if state.waiting_writes == self.queue_length {
             return None;
         }
 

@@ -16,7 +16,7 @@ use crate::serve::base::replies::respond;
 /// Handles the most frequent requests directly, because the router would make them 10 % slower. The router must
 /// serve these requests too.
 pub(crate) trait FastPath: Send + Sync + 'static {
-    fn accepts(request: &Request<Incoming>) -> bool;
+    fn accepts(&self, request: &Request<Incoming>) -> bool;
 
     fn call(
         &self,
@@ -34,7 +34,7 @@ pub(crate) trait FastPath: Send + Sync + 'static {
 pub(crate) enum NoFastPath {}
 
 impl FastPath for NoFastPath {
-    fn accepts(_: &Request<Incoming>) -> bool {
+    fn accepts(&self, _: &Request<Incoming>) -> bool {
         false
     }
 
@@ -89,7 +89,7 @@ impl<F: FastPath> ListenerService<F> {
     ) -> Response {
         if let Some(fast_path) = &self.fast_path
             && self.startup.as_ref().is_none_or(Startup::has_ended)
-            && F::accepts(&request)
+            && fast_path.accepts(&request)
         {
             return fast_path.call(request, add_extensions).await;
         }

@@ -106,13 +106,21 @@ impl RunningNode {
             let router = logout::router(sign_out.mesh.clone(), budget, limits);
             serve("logout", socket, router, limits.without_overflow(budget.connections));
         }
-        if let Some((socket, credential)) = sockets.cache {
-            let router = cache::router(mesh.clone(), credential, limits);
-            serve("cache_api", socket, router, limits.for_cache_api());
-        }
         if let Some((socket, tokens)) = sockets.tokens.zip(sign_out.tokens) {
             let router = tokens::for_services(mesh.clone(), tokens, limits);
             serve("tokens", socket, router, queueing);
+        }
+        if let Some((socket, credential)) = sockets.cache {
+            let limits = limits.for_cache_api();
+            listeners.push(task::spawn(accept::serve(
+                socket,
+                certificate_for("cache_api"),
+                cache::service(mesh.clone(), credential, limits),
+                mesh.clone(),
+                limits,
+                startup.clone(),
+                stop.clone(),
+            )));
         }
 
         Self {

@@ -18,7 +18,7 @@ impl CacheApiClient {
 async fn client() -> (TestServer, CacheApiClient) {
     let setup = TestServer::new(&[]).await;
     let credential = Credential::new(Secret::new(CREDENTIAL).unwrap());
-    let router = cache::router(setup.mesh.clone(), credential, Limits::default());
+    let router = cache::service(setup.mesh.clone(), credential, Limits::default()).router;
     (setup, CacheApiClient(router))
 }
 

@@ -1,28 +1,36 @@
 //! Tests the limit on the writes of the cache API, in virtual time.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 
 use authmesh_core::ports::Effect;
 use authmesh_core::{CommitState, NamespaceStats};
 use authmesh_testkit::{Action, Call, Faulty, Op, TestClock, TestIssuer};
+use hyper::client::conn::http1::SendRequest;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::serve::api::cache;
-use crate::serve::api::write_limit::{MAX_SLOTS, MAX_WAIT, MAX_WAITING, WriteLimit};
+use crate::serve::api::cache::refusal::REFUSAL_DELAY;
+use crate::serve::api::cache::{self, CacheApiState};
+use crate::serve::api::write_limit::{MAX_SLOTS, MAX_WAIT, WriteLimit};
 use crate::serve::base::credential::Credential;
+use crate::serve::listener::service::ListenerService;
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
+/// Half as many writes may wait.
+const CONNECTIONS: usize = 3000;
 
 /// A node with the cache API, and its connection to Redis.
 #[derive(Clone)]
 struct Writer {
     mesh: AuthMesh,
     wire: Arc<Faulty<Cluster>>,
-    router: Router,
+    service: Arc<ListenerService<CacheApiState>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,15 +50,40 @@ impl Writer {
         let mesh = builder.join(Arc::clone(&wire)).start().await.unwrap();
 
         let credential = Credential::new(Secret::new(CREDENTIAL).unwrap());
-        let router = cache::router(mesh.clone(), credential, Limits::default());
-        Self { mesh, wire, router }
+        let limits = Limits::default().without_overflow(CONNECTIONS);
+        let service = Arc::new(cache::service(mesh.clone(), credential, limits));
+        Self { mesh, wire, service }
+    }
+
+    /// Opens a connection in memory. Only its requests can bypass the router.
+    async fn connect(&self) -> SendRequest<Body> {
+        let (client, server) = tokio::io::duplex(1024);
+        let service = Arc::clone(&self.service);
+        let handler = service_fn(move |request| {
+            let service = Arc::clone(&service);
+            async move { Ok::<_, Infallible>(service.call(request, |_| ()).await) }
+        });
+        tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(server), handler));
+
+        let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(client))
+            .await
+            .unwrap();
+        tokio::spawn(connection);
+        sender
     }
 
     async fn send(&self, method: &str, path: &str, headers: &[(&str, &str)]) -> Response<Body> {
         let bearer = format!("Bearer {CREDENTIAL}");
         let headers = [&[("Authorization", bearer.as_str())], headers].concat();
         let body = if method == "PUT" { "1" } else { "" };
-        call(&self.router, method, &format!("/v1/cache/{path}"), &headers, body).await
+        call(
+            &self.service.router,
+            method,
+            &format!("/v1/cache/{path}"),
+            &headers,
+            body,
+        )
+        .await
     }
 
     async fn status(&self, method: &str, path: &str) -> u16 {
@@ -98,10 +131,18 @@ impl Writer {
 
     /// Sends more writes than can start within [`MAX_WAIT`], and returns while they wait.
     async fn congest(&self) -> JoinSet<Outcome> {
+        self.begin_slow_puts(1000).await
+    }
+
+    async fn fill_queue(&self) -> JoinSet<Outcome> {
+        self.begin_slow_puts(CONNECTIONS).await
+    }
+
+    async fn begin_slow_puts(&self, keys: usize) -> JoinSet<Outcome> {
         self.wire.faults().when(is_request).delay(184 * MS);
         self.put(0).await;
         let mut puts = JoinSet::new();
-        for key in 0..1000 {
+        for key in 0..keys {
             let writer = self.clone();
             puts.spawn(async move { writer.put(key).await });
         }
@@ -122,6 +163,23 @@ fn is_request(call: &Call) -> bool {
 async fn is_busy(response: Response<Body>) -> bool {
     let problem = json_body(response).await;
     problem["type"].as_str().is_some_and(|name| name.ends_with("busy"))
+}
+
+async fn send_over(connection: &mut SendRequest<Body>, method: &str, path: &str, credential: &str) -> Response<Body> {
+    // Larger than the connection's buffer.
+    let body = if method == "PUT" {
+        "1".repeat(100_000)
+    } else {
+        String::new()
+    };
+    let request = Request::builder()
+        .method(method)
+        .uri(format!("/v1/cache/{path}"))
+        .header("Authorization", format!("Bearer {credential}"));
+
+    connection.ready().await.unwrap();
+    let response = connection.send_request(request.body(Body::from(body)).unwrap()).await;
+    response.unwrap().map(Body::new)
 }
 
 fn count(outcomes: &BTreeMap<usize, Outcome>, wanted: &Outcome) -> usize {
@@ -186,6 +244,65 @@ async fn each_kind_of_write_is_refused_after_its_wait() {
         let stats = writer.stats("carts");
         assert_eq!((stats.writes, stats.refusals), (1, 1));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_a_full_queue_each_kind_of_write_is_refused_after_a_pause() {
+    for (method, path) in [
+        ("PUT", "carts/alice"),
+        ("DELETE", "carts/alice"),
+        ("DELETE", "carts?tag=acme"),
+        ("DELETE", "carts"),
+    ] {
+        let writer = Writer::start().await;
+        assert_eq!(writer.status("PUT", "carts/alice?tag=acme").await, 204);
+        let _puts = writer.fill_queue().await;
+        let began = Instant::now();
+        let response = send_over(&mut writer.connect().await, method, path, CREDENTIAL).await;
+
+        assert_eq!(began.elapsed(), REFUSAL_DELAY, "{method} {path}");
+        assert_eq!(response.status(), 503);
+        assert_eq!(header(&response, "Retry-After"), "1");
+        assert_eq!(header(&response, "Cache-Control"), "no-store");
+        assert!(is_busy(response).await);
+        assert_eq!(writer.status("GET", "carts/alice").await, 200);
+        let stats = writer.stats("carts");
+        assert_eq!((stats.writes, stats.refusals), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_value_leaves_its_connection_usable() {
+    let writer = Writer::start().await;
+    let _puts = writer.fill_queue().await;
+    let mut connection = writer.connect().await;
+    assert!(is_busy(send_over(&mut connection, "PUT", "items/0", CREDENTIAL).await).await);
+
+    let response = send_over(&mut connection, "POST", "items/logins/increment", CREDENTIAL).await;
+    assert_eq!(response.status(), 200);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_changes_no_other_response() {
+    for (method, path, credential, status) in [
+        ("GET", "items/missing", CREDENTIAL, 404),
+        ("POST", "items/logins/increment", CREDENTIAL, 200),
+        ("DELETE", "items/0", "another-credential", 401),
+    ] {
+        let writer = Writer::start().await;
+        let _puts = writer.fill_queue().await;
+        let response = send_over(&mut writer.connect().await, method, path, credential).await;
+        assert_eq!(response.status(), status, "{method} {path}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn at_a_full_queue_a_write_to_a_new_namespace_is_refused_and_counted() {
+    let writer = Writer::start().await;
+    let _puts = writer.fill_queue().await;
+    let response = send_over(&mut writer.connect().await, "DELETE", "carts/alice", CREDENTIAL).await;
+    assert!(is_busy(response).await);
+    assert_eq!(writer.stats("carts").refusals, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -264,9 +381,14 @@ async fn a_hanging_shard_fails_no_write_to_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn the_queue_is_bounded_and_cancelled_writes_leave_it() {
-    let limit = WriteLimit::new(Writer::start().await.mesh);
+    for (connections, queue_length) in [(64, 512), (1250, 625), (10_000, 4096)] {
+        assert_queue_length(WriteLimit::new(Writer::start().await.mesh, connections), queue_length).await;
+    }
+}
+
+async fn assert_queue_length(limit: Arc<WriteLimit>, queue_length: usize) {
     for _ in 0..2 {
-        let mut admissions: Vec<_> = (0..MAX_SLOTS + MAX_WAITING).map(|_| Box::pin(limit.admit())).collect();
+        let mut admissions: Vec<_> = (0..MAX_SLOTS + queue_length).map(|_| Box::pin(limit.admit())).collect();
         let mut slots = Vec::new();
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut poll =
@@ -286,7 +408,7 @@ async fn the_queue_is_bounded_and_cancelled_writes_leave_it() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
-    let limit = WriteLimit::new(Writer::start().await.mesh);
+    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
     let started = Arc::new(Mutex::new(0));
     let mut writes = JoinSet::new();
     for _ in 0..100 {
@@ -312,7 +434,7 @@ async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_runs_one_write_at_a_time() {
-    let limit = WriteLimit::new(Writer::start().await.mesh);
+    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
     let mut slots = Vec::new();
     for _ in 0..MAX_SLOTS {
         slots.push(limit.admit().await.unwrap());

@@ -101,7 +101,7 @@ pub(crate) fn service(
 
 /// The endpoints that verify tokens (`ext_authz` is Envoy's, over gRPC) bypass the router, for speed.
 impl FastPath for ForwardState {
-    fn accepts(request: &http::Request<Incoming>) -> bool {
+    fn accepts(&self, request: &http::Request<Incoming>) -> bool {
         let path = request.uri().path();
         path == VERIFY_PATH
             || (path == ext_authz::PATH || path == oauth::VERIFY_PATH) && request.method() == Method::POST

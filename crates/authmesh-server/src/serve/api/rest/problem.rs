@@ -2,7 +2,7 @@
 
 use authmesh_core::{BatchError, Fault, RevokeError};
 use authmesh_tower::rejection;
-use axum::Json;
+use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderValue, StatusCode};
@@ -185,6 +185,32 @@ impl Problem {
         self.detail = format!("revocation {} of the batch: {}", at + 1, self.detail);
         self.with("at", at)
     }
+
+    /// Returns a response that can be cloned.
+    pub(crate) fn render(self) -> http::Response<Bytes> {
+        let ProblemKind { name, status, .. } = self.kind;
+        let mut body = json!({
+            "type": format!("{}{name}", rejection::PREFIX),
+            "title": status.canonical_reason().unwrap_or("Problem"),
+            "status": status.as_u16(),
+            "detail": self.detail,
+        });
+        let retry_after = self.extensions.get("retry_after_seconds").and_then(Value::as_u64);
+        if let Some(body) = body.as_object_mut() {
+            body.extend(self.extensions);
+        }
+
+        let mut response = http::Response::new(Bytes::from(body.to_string()));
+        *response.status_mut() = status;
+        let headers = response.headers_mut();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        if let Some(seconds) = retry_after {
+            headers.insert(RETRY_AFTER, seconds.into());
+        } else if status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(RETRY_AFTER, DEFAULT_RETRY_AFTER);
+        }
+        response
+    }
 }
 
 impl From<RevokeError> for Problem {
@@ -219,28 +245,9 @@ impl From<BatchError> for Problem {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let ProblemKind { name, status, .. } = self.kind;
-        let mut body = json!({
-            "type": format!("{}{name}", rejection::PREFIX),
-            "title": status.canonical_reason().unwrap_or("Problem"),
-            "status": status.as_u16(),
-            "detail": self.detail,
-        });
-        let retry_after = self.extensions.get("retry_after_seconds").and_then(Value::as_u64);
-        if let Some(body) = body.as_object_mut() {
-            body.extend(self.extensions);
-        }
-        let mut response = (status, Json(body)).into_response();
-        response.extensions_mut().insert(ProblemName(name));
-        response
-            .headers_mut()
-            .insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
-        if status == StatusCode::SERVICE_UNAVAILABLE {
-            response.headers_mut().insert(RETRY_AFTER, DEFAULT_RETRY_AFTER);
-        }
-        if let Some(seconds) = retry_after {
-            response.headers_mut().insert(RETRY_AFTER, seconds.into());
-        }
+        let name = ProblemName(self.kind.name);
+        let mut response = self.render().map(Body::from);
+        response.extensions_mut().insert(name);
         response
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! Values are JSON and are stored unchanged, so Rust services can share a namespace with other services.
 
+pub(crate) mod refusal;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,7 @@ use parking_lot::Mutex;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use self::refusal::too_many_writes;
 use super::rest::handler_types::{reject_body, reject_body_except, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
@@ -30,6 +33,7 @@ use crate::config::parse_duration;
 use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
 use crate::serve::base::replies::{no_store, with_challenge};
+use crate::serve::listener::service::ListenerService;
 use crate::serve::observe::telemetry::requests::traced;
 
 /// Equal to the limit for one value in the L2 (Redis) cache.
@@ -42,7 +46,7 @@ const DEFAULT_TTL: Duration = Duration::from_secs(300);
 const MAX_TTL: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
-struct CacheApiState {
+pub(crate) struct CacheApiState {
     mesh: AuthMesh,
     credential: Credential,
     limits: Limits,
@@ -54,14 +58,18 @@ type SharedState = State<Arc<CacheApiState>>;
 type EntryPath = Result<Path<(String, String)>, PathRejection>;
 type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
-pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> Router {
+pub(crate) fn service(mesh: AuthMesh, credential: Credential, limits: Limits) -> ListenerService<CacheApiState> {
     let app = Arc::new(CacheApiState {
-        write_limit: WriteLimit::new(mesh.clone()),
+        write_limit: WriteLimit::new(mesh.clone(), limits.connections),
         mesh,
         credential,
         limits,
         namespaces: Mutex::default(),
     });
+    ListenerService::with_fast_path(router(Arc::clone(&app)), app)
+}
+
+fn router(app: Arc<CacheApiState>) -> Router {
     let no_body = middleware::map_request(reject_body);
     let no_input = (middleware::map_request(reject_query), no_body.clone());
     Router::new()
@@ -90,7 +98,7 @@ pub(crate) fn router(mesh: AuthMesh, credential: Credential, limits: Limits) -> 
 
 /// Checks the credential, traces the request, limits its time, and forbids caching. Each further layer costs CPU time.
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
-    if bearer(request.headers()).is_some_and(|credential| app.credential.matches(credential)) {
+    if app.is_authorized(request.headers()) {
         let response = tokio::time::timeout(app.limits.request_timeout, traced("cache", request, next)).await;
         return no_store(
             response.unwrap_or_else(|_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response()),
@@ -105,6 +113,10 @@ async fn guard(State(app): SharedState, request: Request, next: Next) -> Respons
 }
 
 impl CacheApiState {
+    fn is_authorized(&self, headers: &HeaderMap) -> bool {
+        bearer(headers).is_some_and(|credential| self.credential.matches(credential))
+    }
+
     fn cache(&self, name: &str) -> Result<Cache<Box<RawValue>>, Problem> {
         let mut namespaces = self.namespaces.lock();
         if let Some(cache) = namespaces.get(name) {
@@ -146,8 +158,7 @@ impl CacheApiState {
     {
         let Some(_slot) = self.write_limit.admit().await else {
             count_refusal(cache);
-            let detail = "too many cache writes, and this one had no effect: try again";
-            return Err(Problem::new(problem::BUSY, detail));
+            return Err(too_many_writes());
         };
         Box::pin(write()).await
     }

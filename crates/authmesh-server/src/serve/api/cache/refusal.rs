@@ -1,0 +1,64 @@
+//! Refuses writes before the router while their queue is full, because refusals take their CPU time from the writes.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use authmesh_core::Cache;
+use authmesh_core::internal::count_refusal;
+use axum::body::{Body, Bytes};
+use axum::response::Response;
+use http::{Extensions, Method, Request};
+use http_body_util::{BodyExt as _, Limited};
+use hyper::body::Incoming;
+use serde_json::value::RawValue;
+use tokio::time::{sleep, timeout};
+
+use super::{CacheApiState, MAX_VALUE_BYTES};
+use crate::serve::api::rest::problem::{self, Problem};
+use crate::serve::base::replies::no_store;
+use crate::serve::listener::service::FastPath;
+
+/// Without a pause, clients that retry at once would use up the node's CPU time.
+pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(80);
+
+static REFUSAL: LazyLock<http::Response<Bytes>> = LazyLock::new(|| too_many_writes().render());
+
+pub(super) fn too_many_writes() -> Problem {
+    Problem::new(
+        problem::BUSY,
+        "too many cache writes, and this one had no effect: try again",
+    )
+}
+
+impl FastPath for CacheApiState {
+    fn accepts(&self, request: &Request<Incoming>) -> bool {
+        matches!(*request.method(), Method::PUT | Method::DELETE)
+            && self.write_limit.is_full()
+            && self.is_authorized(request.headers())
+            && self.existing_cache(request.uri().path()).is_some()
+    }
+
+    async fn call(&self, request: Request<Incoming>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
+        if let Some(cache) = self.existing_cache(request.uri().path()) {
+            count_refusal(&cache);
+        }
+
+        // An unread body would end the connection, and the client might not get the response.
+        let _ = timeout(self.limits.request_timeout, discard(request.into_body())).await;
+        sleep(REFUSAL_DELAY).await;
+        no_store(REFUSAL.clone().map(Body::from))
+    }
+}
+
+impl CacheApiState {
+    /// `None` for a namespace that is new or percent-encoded, which the router handles.
+    fn existing_cache(&self, path: &str) -> Option<Cache<Box<RawValue>>> {
+        let name = path.strip_prefix("/v1/cache/")?.split('/').next()?;
+        self.namespaces.lock().get(name).cloned()
+    }
+}
+
+async fn discard(body: Incoming) {
+    let mut body = Limited::new(body, MAX_VALUE_BYTES);
+    while let Some(Ok(_)) = body.frame().await {}
+}
