@@ -58,7 +58,7 @@ async fn a_commit_reports_that_a_frozen_replica_has_not_confirmed_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_passes_a_commit_that_waits_for_the_replica() {
+async fn reads_pass_a_commit_that_waits_for_the_replica() {
     let cluster = shared().await;
     let adapter = adapter(replicating_config(&cluster)).await;
     commit_ok(&adapter, invalidation(1)).await;
@@ -72,7 +72,8 @@ async fn a_read_passes_a_commit_that_waits_for_the_replica() {
         clients.contains("blocked_clients:1")
     })
     .await;
-    soon("the read", Store::read(&*adapter, entry(1))).await.unwrap();
+    soon("the entry", Store::read(&*adapter, entry(1))).await.unwrap();
+    soon("the heads", adapter.heads()).await.unwrap();
     assert!(!commit.is_finished());
 
     cluster.resume(replica);
