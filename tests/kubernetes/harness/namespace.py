@@ -86,6 +86,12 @@ class Namespace:
         items: list[Object] = json.loads(self.kubectl("get", kind, f"--selector={selector}", "-o", "json"))["items"]
         return items
 
+    def delete_pods(self, *names: str) -> None:
+        """Waits until the pods are gone. kubectl's own wait can hang if a StatefulSet replaces one of them."""
+        uids = {self.find("pod", name)["metadata"]["uid"] for name in names}
+        self.kubectl("delete", "pod", "--wait=false", *names)
+        wait_for("the pods are gone", lambda: uids.isdisjoint(pod["metadata"]["uid"] for pod in self.find_all("pods")))
+
     def wait_for_rollout(self, workload: str) -> None:
         self.kubectl("rollout", "status", workload, f"--timeout={TIMEOUT_SECONDS}s")
 

@@ -134,7 +134,7 @@ def crashing_member(release: Release) -> None:
     assert crashed in release.authmesh("authmesh-0", "members", "list")
 
     namespace.kubectl("rollout", "undo", "deployment/users")
-    namespace.kubectl("delete", "pods", "authmesh-0", "authmesh-1")
+    namespace.delete_pods("authmesh-0", "authmesh-1")
     deadline = time.monotonic() + RECOVERY_SECONDS
     while not has_recovered(release):
         assert time.monotonic() < deadline, "the servers have not recovered"

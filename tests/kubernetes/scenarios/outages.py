@@ -10,7 +10,7 @@ def restart_all_and_scale_up(release: Release) -> None:
     release.install()
     release.revoke("bob")
 
-    release.namespace.kubectl("delete", "pod", "authmesh-0", "authmesh-1", "authmesh-2")
+    release.namespace.delete_pods("authmesh-0", "authmesh-1", "authmesh-2")
     release.check(outage=True)
     release.namespace.kubectl("scale", "statefulset/authmesh", "--replicas=5")
     release.check(node_count=5)

@@ -194,6 +194,6 @@ def services_in_parent_chart(release: Release) -> None:
     namespace.kubectl("delete", "secret", "authmesh-key-ring")
     release.upgrade()
     wait_for("the Secret has changed", lambda: orders.secret()["data"] != data)
-    namespace.kubectl("delete", "pod", "authmesh-0")
+    namespace.delete_pods("authmesh-0")
     namespace.kubectl("delete", "pod", "--selector=app=orders")
     orders.wait_for_status(new_user(release), 200)

@@ -85,7 +85,7 @@ def valkey_lost_servers(release: Release) -> None:
     install_with_keys(release)
 
     def delete(servers: list[str]) -> None:
-        release.namespace.kubectl("delete", "pod", *servers)
+        release.namespace.delete_pods(*servers)
         wait_for_cluster(release)
 
     delete([primary for primary, _ in find_shards(release)])
