@@ -10,7 +10,7 @@ use authmesh_core::AuthMesh;
 use authmesh_core::internal::await_spare_time;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::serve::base::task;
 
@@ -24,6 +24,12 @@ pub(crate) const MAX_WAIT: Duration = Duration::from_millis(800);
 const MIN_QUEUE_LENGTH: usize = 512;
 /// Bounds the memory of waiting requests.
 const MAX_QUEUE_LENGTH: usize = 4096;
+/// Applies from the moment at which the queue is full until it is empty. A long queue only costs time in an overload.
+pub(crate) const OVERLOAD_QUEUE_LENGTH: usize = 128;
+/// Further refusals are delayed, because clients that retry at once would use up the node's CPU time.
+const PROMPT_REFUSALS_PER_WRITE: usize = 2;
+pub(crate) const MAX_PROMPT_REFUSALS: usize = 256;
+pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(80);
 
 #[derive(Debug)]
 pub(crate) struct WriteLimit {
@@ -42,7 +48,9 @@ struct State {
     wanted_slots: usize,
     taken_slots: usize,
     waiting_writes: usize,
+    is_overloaded: bool,
     is_reclaiming: bool,
+    prompt_refusals: usize,
 }
 
 #[must_use]
@@ -67,7 +75,9 @@ impl WriteLimit {
                 wanted_slots: MAX_SLOTS,
                 taken_slots: 0,
                 waiting_writes: 0,
+                is_overloaded: false,
                 is_reclaiming: false,
+                prompt_refusals: 0,
             }),
         })
     }
@@ -85,6 +95,7 @@ impl WriteLimit {
 
         let mut state = self.state.lock();
         state.taken_slots += 1;
+        state.prompt_refusals = (state.prompt_refusals + PROMPT_REFUSALS_PER_WRITE).min(MAX_PROMPT_REFUSALS);
         Some(Slot {
             limit: self,
             round: state.round,
@@ -92,16 +103,24 @@ impl WriteLimit {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.state.lock().waiting_writes == self.queue_length
+        self.state.lock().is_full()
+    }
+
+    pub(crate) async fn pace_refusal(&self) {
+        let is_prompt = self.state.lock().take_prompt_refusal();
+        if !is_prompt {
+            sleep(REFUSAL_DELAY).await;
+        }
     }
 
     fn begin_waiting(self: &Arc<Self>) -> Option<Waiting<'_>> {
         let mut state = self.state.lock();
-        if state.waiting_writes == self.queue_length {
+        if state.is_full() {
             return None;
         }
 
         state.waiting_writes += 1;
+        state.is_overloaded |= state.waiting_writes == self.queue_length;
         if !std::mem::replace(&mut state.is_reclaiming, true) {
             task::spawn(Arc::clone(self).reclaim_while_writes_wait());
         }
@@ -127,6 +146,16 @@ impl WriteLimit {
 }
 
 impl State {
+    const fn is_full(&self) -> bool {
+        self.is_overloaded && self.waiting_writes >= OVERLOAD_QUEUE_LENGTH
+    }
+
+    const fn take_prompt_refusal(&mut self) -> bool {
+        let is_left = self.prompt_refusals > 0;
+        self.prompt_refusals = self.prompt_refusals.saturating_sub(1);
+        is_left
+    }
+
     /// Reclaims the taken slots, and adds one. Returns how many slots become free.
     fn begin_round(&mut self) -> usize {
         // The others belong to writes that have not run since they got them.
@@ -158,6 +187,8 @@ impl Drop for Slot<'_> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.state.lock().waiting_writes -= 1;
+        let mut state = self.0.state.lock();
+        state.waiting_writes -= 1;
+        state.is_overloaded &= state.waiting_writes > 0;
     }
 }

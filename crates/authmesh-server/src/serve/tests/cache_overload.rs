@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
+use std::task::{Context, Waker};
 
 use authmesh_core::ports::Effect;
 use authmesh_core::{CommitState, NamespaceStats};
@@ -10,13 +11,14 @@ use hyper::client::conn::http1::SendRequest;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, unconstrained};
 use tokio::time::{Instant, sleep};
 
 use super::*;
-use crate::serve::api::cache::refusal::REFUSAL_DELAY;
 use crate::serve::api::cache::{self, CacheApiState};
-use crate::serve::api::write_limit::{MAX_SLOTS, MAX_WAIT, WriteLimit};
+use crate::serve::api::write_limit::{
+    MAX_PROMPT_REFUSALS, MAX_SLOTS, MAX_WAIT, OVERLOAD_QUEUE_LENGTH, REFUSAL_DELAY, Slot, WriteLimit,
+};
 use crate::serve::base::credential::Credential;
 use crate::serve::listener::service::ListenerService;
 
@@ -182,6 +184,24 @@ async fn send_over(connection: &mut SendRequest<Body>, method: &str, path: &str,
     response.unwrap().map(Body::new)
 }
 
+async fn take_all_slots(limit: &Arc<WriteLimit>) -> Vec<Slot<'_>> {
+    let mut slots = Vec::new();
+    for _ in 0..MAX_SLOTS {
+        slots.push(limit.admit().await.unwrap());
+    }
+    slots
+}
+
+/// Adds writes to the queue until one is refused at once. Returns those that wait.
+fn queue_until_refused(limit: &Arc<WriteLimit>) -> Vec<impl Future<Output = Option<Slot<'_>>>> {
+    let mut context = Context::from_waker(Waker::noop());
+    let writes = (0..10_000).map_while(|_| {
+        let mut write = Box::pin(unconstrained(limit.admit()));
+        write.as_mut().poll(&mut context).is_pending().then_some(write)
+    });
+    writes.collect()
+}
+
 fn count(outcomes: &BTreeMap<usize, Outcome>, wanted: &Outcome) -> usize {
     outcomes.values().filter(|outcome| *outcome == wanted).count()
 }
@@ -247,7 +267,7 @@ async fn each_kind_of_write_is_refused_after_its_wait() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_a_full_queue_each_kind_of_write_is_refused_after_a_pause() {
+async fn at_a_full_queue_each_kind_of_write_is_refused_at_once() {
     for (method, path) in [
         ("PUT", "carts/alice"),
         ("DELETE", "carts/alice"),
@@ -260,7 +280,7 @@ async fn at_a_full_queue_each_kind_of_write_is_refused_after_a_pause() {
         let began = Instant::now();
         let response = send_over(&mut writer.connect().await, method, path, CREDENTIAL).await;
 
-        assert_eq!(began.elapsed(), REFUSAL_DELAY, "{method} {path}");
+        assert_eq!(began.elapsed(), Duration::ZERO, "{method} {path}");
         assert_eq!(response.status(), 503);
         assert_eq!(header(&response, "Retry-After"), "1");
         assert_eq!(header(&response, "Cache-Control"), "no-store");
@@ -269,6 +289,32 @@ async fn at_a_full_queue_each_kind_of_write_is_refused_after_a_pause() {
         let stats = writer.stats("carts");
         assert_eq!((stats.writes, stats.refusals), (1, 1));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_retries_at_once_is_slowed_down() {
+    let writer = Writer::start().await;
+    let _puts = writer.fill_queue().await;
+    let mut connection = writer.connect().await;
+    let began = Instant::now();
+    for _ in 0..100 {
+        assert!(is_busy(send_over(&mut connection, "DELETE", "items/0", CREDENTIAL).await).await);
+    }
+    assert!(began.elapsed() >= REFUSAL_DELAY);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_calm_time_saves_up_only_some_prompt_refusals() {
+    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
+    for _ in 0..10 * MAX_PROMPT_REFUSALS {
+        drop(limit.admit().await.unwrap());
+    }
+
+    let began = Instant::now();
+    for _ in 0..=MAX_PROMPT_REFUSALS {
+        limit.pace_refusal().await;
+    }
+    assert_eq!(began.elapsed(), REFUSAL_DELAY);
 }
 
 #[tokio::test(start_paused = true)]
@@ -380,30 +426,31 @@ async fn a_hanging_shard_fails_no_write_to_the_others() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_queue_is_bounded_and_cancelled_writes_leave_it() {
+async fn the_length_of_the_queue_follows_the_connections() {
     for (connections, queue_length) in [(64, 512), (1250, 625), (10_000, 4096)] {
-        assert_queue_length(WriteLimit::new(Writer::start().await.mesh, connections), queue_length).await;
+        let limit = WriteLimit::new(Writer::start().await.mesh, connections);
+        let _slots = take_all_slots(&limit).await;
+        assert_eq!(queue_until_refused(&limit).len(), queue_length);
     }
 }
 
-async fn assert_queue_length(limit: Arc<WriteLimit>, queue_length: usize) {
-    for _ in 0..2 {
-        let mut admissions: Vec<_> = (0..MAX_SLOTS + queue_length).map(|_| Box::pin(limit.admit())).collect();
-        let mut slots = Vec::new();
-        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
-        let mut poll =
-            |admission: std::pin::Pin<&mut _>| std::pin::pin!(tokio::task::unconstrained(admission)).poll(&mut context);
-        for admission in &mut admissions {
-            if let std::task::Poll::Ready(slot) = poll(admission.as_mut()) {
-                slots.push(Option::expect(slot, "the queue has room"));
-            }
-        }
-        assert_eq!(slots.len(), MAX_SLOTS);
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_was_full_stays_short() {
+    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
+    let _slots = take_all_slots(&limit).await;
+    let mut waiting = queue_until_refused(&limit);
 
-        let began = Instant::now();
-        assert!(limit.admit().await.is_none());
-        assert_eq!(began.elapsed(), Duration::ZERO);
-    }
+    waiting.truncate(1);
+    assert_eq!(queue_until_refused(&limit).len(), OVERLOAD_QUEUE_LENGTH - 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_that_cancelled_writes_have_emptied_takes_a_burst_again() {
+    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
+    let _slots = take_all_slots(&limit).await;
+    drop(queue_until_refused(&limit));
+
+    assert_eq!(queue_until_refused(&limit).len(), CONNECTIONS / 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -435,10 +482,7 @@ async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_runs_one_write_at_a_time() {
     let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
-    let mut slots = Vec::new();
-    for _ in 0..MAX_SLOTS {
-        slots.push(limit.admit().await.unwrap());
-    }
+    let slots = take_all_slots(&limit).await;
 
     let lag = async {
         for _ in 0..4 {

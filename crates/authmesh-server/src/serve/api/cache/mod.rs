@@ -2,7 +2,7 @@
 //!
 //! Values are JSON and are stored unchanged, so Rust services can share a namespace with other services.
 
-pub(crate) mod refusal;
+mod refusal;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

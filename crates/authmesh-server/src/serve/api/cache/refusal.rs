@@ -1,7 +1,6 @@
 //! Refuses writes before the router while their queue is full, because refusals take their CPU time from the writes.
 
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use authmesh_core::Cache;
 use authmesh_core::internal::count_refusal;
@@ -11,15 +10,12 @@ use http::{Extensions, Method, Request};
 use http_body_util::{BodyExt as _, Limited};
 use hyper::body::Incoming;
 use serde_json::value::RawValue;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{CacheApiState, MAX_VALUE_BYTES};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::base::replies::no_store;
 use crate::serve::listener::service::FastPath;
-
-/// Without a pause, clients that retry at once would use up the node's CPU time.
-pub(crate) const REFUSAL_DELAY: Duration = Duration::from_millis(80);
 
 static REFUSAL: LazyLock<http::Response<Bytes>> = LazyLock::new(|| too_many_writes().render());
 
@@ -45,7 +41,7 @@ impl FastPath for CacheApiState {
 
         // An unread body would end the connection, and the client might not get the response.
         let _ = timeout(self.limits.request_timeout, discard(request.into_body())).await;
-        sleep(REFUSAL_DELAY).await;
+        self.write_limit.pace_refusal().await;
         no_store(REFUSAL.clone().map(Body::from))
     }
 }
