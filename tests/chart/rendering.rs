@@ -193,8 +193,6 @@ pub(crate) fn rendered(inputs: &RenderInputs) -> &'static RenderResults {
 fn render(python: &Path, input_json: &str) -> String {
     let mut run = Command::new(python)
         .arg(root().join("tests/chart/tools/render.py"))
-        // Do not write files into the source folders.
-        .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -169,7 +169,6 @@ fn upgrades_renew_the_certificates_of_valkey() {
     });
     let mut run = Command::new(tools::python())
         .arg(repository::root().join("tests/chart/tools/renewals.py"))
-        .env("PYTHONDONTWRITEBYTECODE", "1")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

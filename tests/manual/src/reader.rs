@@ -140,8 +140,6 @@ impl Reader {
             .env("REPOSITORY", repository::root())
             .env("HOSTS", HOSTS.join(" "))
             .env("PYTHON", tools::python())
-            // Do not write files into the source folders.
-            .env("PYTHONDONTWRITEBYTECODE", "1")
             .stdin(Stdio::null())
             .kill_on_drop(true);
         let output = tokio::time::timeout(TIMEOUT, run.output()).await;
