@@ -91,13 +91,16 @@ func TestTheHitRateOfEightWorkersDependsOnTheLifetime(t *testing.T) {
 		{"sparse", sparse, 5 * time.Minute, 0.35},
 		{"sparse", sparse, 30 * time.Second, 0.05},
 	} {
-		random := rand.New(rand.NewPCG(1, 0))
-		arrivals := c.traffic(random)
-		share := replay(t, random, arrivals, c.lifetime)
-		t.Logf("%s, %v: %.1f %% of %d requests are hits", c.name, c.lifetime, 100*share, len(arrivals))
-		if share < c.minShare {
-			t.Fail()
-		}
+		t.Run(fmt.Sprint(c.name, "-", c.lifetime), func(t *testing.T) {
+			t.Parallel()
+			random := rand.New(rand.NewPCG(1, 0))
+			arrivals := c.traffic(random)
+			share := replay(t, random, arrivals, c.lifetime)
+			t.Logf("%.1f %% of %d requests are hits", 100*share, len(arrivals))
+			if share < c.minShare {
+				t.Fail()
+			}
+		})
 	}
 }
 
