@@ -94,6 +94,7 @@ const TOOLS: &[Tool] = &[
         &["apache2-bin", "libapache2-mod-auth-openidc"],
         "tests introspection",
     ),
+    tool(INTEGRATION, "faketime", &["faketime"], "sets Apache's clock ahead"),
     tool(TEST, "postgres", &["postgresql"], "tests the table of token records"),
     tool(TEST, "pgbouncer", &["pgbouncer"], "tests that table behind a pooler"),
     tool(

@@ -240,8 +240,9 @@ async fn apache_learns_of_a_revocation_within_a_minute() {
 
     assert_eq!(endpoints.revoke(&token).await, 200);
     assert!(until <= now() + 60, "{until}");
-    while now() <= until + 1 {
+    while now() + Apache::CLOCK_LEAD.as_secs() <= until + 1 {
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    get("/orders", &token).await.expect(401, "revoked a minute ago");
+    get("/orders", &token).await.expect(401, "after the response expired");
+    get("/admin", &other).await.expect(200, "not revoked");
 }

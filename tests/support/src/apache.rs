@@ -3,6 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
 
 use crate::certificates::Authority;
 use crate::gateway::Gateway;
@@ -10,6 +11,8 @@ use crate::process::command;
 use crate::{nginx, repository, tools};
 
 const MODULES_DIR: &str = "/usr/lib/apache2/modules";
+/// The dynamic linker expands `$LIB`.
+const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 
 /// The rest of the configuration. Apache's workers run as another user, who must be able to read the certificate.
 const BASE_CONFIG: &str = "\
@@ -37,9 +40,13 @@ pub struct Apache {
 }
 
 impl Apache {
+    /// How far Apache's clock is ahead, so that its cached responses expire sooner.
+    pub const CLOCK_LEAD: Duration = Duration::from_secs(45);
+
     /// Starts Apache in front of `upstream`. Apache introspects tokens at `authmesh`, as the OAuth client `client`.
     pub async fn start(authmesh: SocketAddr, upstream: SocketAddr, client: &str, secret: &str) -> Self {
         tools::require("apache2");
+        tools::require("faketime");
         if !fs::exists(format!("{MODULES_DIR}/mod_auth_openidc.so")).unwrap_or(false) {
             tools::missing("mod_auth_openidc is not installed (on Debian, `cargo xtask integration` installs it)");
         }
@@ -73,6 +80,9 @@ impl Apache {
                 .arg(folder.join("apache.conf"))
                 // One process: workers would outlive the test.
                 .arg("-X")
+                .env("LD_PRELOAD", LIBFAKETIME)
+                .env("FAKETIME", format!("+{}", Self::CLOCK_LEAD.as_secs()))
+                .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
                 .env("SCRATCH", folder)
                 .env("LISTEN", port.address().to_string())
                 .env("AUTHMESH", &authmesh)
