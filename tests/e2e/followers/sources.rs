@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::mpsc;
 
 use authmesh_test_support::packages::{NPM_TARBALL, OLD_FOLDER, WHEEL};
 use authmesh_test_support::process::{command, run};
@@ -70,32 +69,22 @@ fn the_go_modules_are_formatted_and_free_of_lint() {
     go(&["vet", middleware], ".");
 
     let search_path = format!("{}:{}", go_bin.display(), std::env::var("PATH").unwrap());
-    let staticcheck = |module: &str| {
+    for module in [
+        "clients/go",
+        "docs/examples/go-grpc",
+        "tests/benches/packages/go",
+        "tests/e2e/fixtures/golang-jwt",
+    ] {
+        let folder = root().join(module);
+        gofmt(&folder);
+        go(&["vet", "./..."], module);
         let mut lint = command(tools::conda("staticcheck"));
         // It calls Go, which reuses its builds only with the same settings.
         lint.envs(tools::go().get_envs().filter_map(|(name, value)| Some((name, value?))));
         lint.env("PATH", &search_path);
         lint.env("STATICCHECK_CACHE", tools::target_dir().join("tools/staticcheck-cache"));
-        run(lint.arg("./...").current_dir(root().join(module)));
-    };
-    let modules = [
-        "clients/go",
-        "docs/examples/go-grpc",
-        "tests/benches/packages/go",
-        "tests/e2e/fixtures/golang-jwt",
-    ];
-    // `go vet` compiles a module's dependencies, often on one core, while Staticcheck reads the previous module.
-    let (compiled, next_module) = mpsc::channel();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            for module in modules {
-                gofmt(&root().join(module));
-                go(&["vet", "./..."], module);
-                let _ = compiled.send(module);
-            }
-        });
-        next_module.iter().for_each(staticcheck);
-    });
+        run(lint.arg("./...").current_dir(folder));
+    }
     assert_eq!(
         go(&["list", "-m", "all"], "clients/go").lines().count(),
         1,
