@@ -11,8 +11,8 @@ const TITLE: &str = "# Results of the chaos tests\n\n\
 const BUSY: &str = "\n## A busy site\n\n\
     The [README](README.md#a-busy-site) describes the traffic, the phases and their budgets.\n";
 const SCENARIOS: &str = "## Scenarios\n\n\
-    A request without a verdict has a valid token and goes to an ordinary route, but is neither accepted nor rejected. \
-    The times run from the request for a revocation until the last node rejects the token.";
+    \"Without a verdict\" counts the requests to ordinary routes whose valid token was neither accepted nor rejected. \
+    Each time is measured from the request to revoke a token until the last node rejects that token.";
 const VIOLATIONS: &str = "## Violations\n\nThe [README](README.md#what-is-checked) defines the rules.";
 const MEASUREMENTS: &str = "## Measurements\n\n\
     Exceeding a guarantee is a violation, and missing a goal is not. Bold values exceed their limit.";

@@ -13,8 +13,8 @@ pub fn phase_tables(phases: &[PhaseRow]) -> String {
 
     let failures = "Failures within the budget are those that the outage table allows. \
                     Missing values and locks count as failed requests too.";
-    let rates = "The load on each source is a multiple of its calm rate. \
-                 \"During\" includes the 30 s after a fault, and \"after\" is the 10 s that follow.";
+    let rates = "The table shows the load on each source as a multiple of its load in the phase `calm`. \
+                 \"During\" covers the fault and the next 30 s. \"After\" covers the 10 s after that.";
     let times = format!(
         "The goals are {} for the p99 of sign-outs, and {} until a new node is ready. Bold times miss them.",
         format_duration(SIGN_OUT_GOAL),
