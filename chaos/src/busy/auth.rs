@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use authmesh_test_support::client::Method;
+use authmesh_test_support::client::{Answer, Method};
 use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
 use authmesh_test_support::now;
 use authmesh_test_support::rng::Rng;
@@ -36,6 +36,8 @@ pub(super) enum Route {
 pub(super) struct Acceptances {
     pub(super) on_any_route: Option<Instant>,
     pub(super) on_sensitive_route: Option<Instant>,
+    /// When the verdict behind the last acceptance was reached, at the earliest. Workers do not report it.
+    pub(super) verified_at: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -184,11 +186,12 @@ impl AuthClient {
         if token.is_revoked || matches!(decision, Decision::Revoked | Decision::Refused) {
             return;
         }
-        let failure = response.and_then(require_success).err();
-        if failure.is_none() {
+        let result = response.and_then(require_success);
+        if let Ok(response) = &result {
             let mut acceptances = self.acceptances.lock();
             let accepted = acceptances.entry((target, token.id)).or_default();
             accepted.on_any_route = Some(began);
+            accepted.verified_at = max_verdict_age(response).and_then(|age| began.checked_sub(age));
             if sensitive {
                 accepted.on_sensitive_route = Some(began);
             }
@@ -199,7 +202,7 @@ impl AuthClient {
             issued_at: token.issued_at,
             accepted: accepted.unwrap_or_default(),
         };
-        self.site.count(began, target, operation, failure);
+        self.site.count(began, target, operation, result.err());
     }
 
     pub(super) async fn sign_out(self: Arc<Self>, mut rng: Rng) {
@@ -255,6 +258,12 @@ impl AuthClient {
             self.verify(target, &token, Route::Ordinary).await;
         }
     }
+}
+
+/// A node reports the age of its verdict in seconds, rounded down.
+fn max_verdict_age(response: &Answer) -> Option<Duration> {
+    let seconds: u64 = response.header("x-authmesh-age").parse().ok()?;
+    Some(Duration::from_secs(seconds + 1))
 }
 
 fn subject(user: u32) -> String {

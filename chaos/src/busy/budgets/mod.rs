@@ -208,9 +208,9 @@ impl PastFault {
                 issued_at,
                 accepted,
             } => {
-                // The suite cannot see when a node reads a key's record, but that is never before the key's issue.
-                let may_be_too_old = failure.during.end >= issued_at + MAX_VERDICT_AGE;
-                let may_be_outdated = may_be_too_old || self.may_predate_loss(issued_at, accepted);
+                let verified_at = accepted.verified_at.map_or(issued_at, |at| at.max(issued_at));
+                let may_be_too_old = failure.during.end >= verified_at + MAX_VERDICT_AGE;
+                let may_be_outdated = may_be_too_old || self.may_predate_loss(verified_at, accepted);
                 !self.is_cached(accepted.on_any_route) || (route == Route::Sensitive && may_be_outdated)
             }
             _ => false,
@@ -218,8 +218,10 @@ impl PastFault {
     }
 
     /// Whether an API key may have been last verified before Redis lost writes. A sensitive route verifies it again.
-    fn may_predate_loss(&self, issued_at: Instant, accepted: Acceptances) -> bool {
-        let verified_at = accepted.on_sensitive_route.unwrap_or(issued_at);
+    fn may_predate_loss(&self, verified_at: Instant, accepted: Acceptances) -> bool {
+        let verified_at = accepted
+            .on_sensitive_route
+            .map_or(verified_at, |at| at.max(verified_at));
         self.last_loss_ended_at
             .is_some_and(|ended_at| verified_at < ended_at + LOG_REPAIR_TIME)
     }

@@ -60,7 +60,7 @@ fn verify(kind: TokenKind, issued_second: u64, served_second: Option<u64>) -> Op
         issued_at: at(issued_second),
         accepted: Acceptances {
             on_any_route: served_second.map(at),
-            on_sensitive_route: None,
+            ..Acceptances::default()
         },
     }
 }
@@ -74,6 +74,7 @@ fn verify_cached_key(route: Route, issued_second: u64, sensitive_second: Option<
         accepted: Acceptances {
             on_any_route: Some(at(999)),
             on_sensitive_route: sensitive_second.map(at),
+            verified_at: None,
         },
     }
 }
@@ -190,6 +191,24 @@ fn a_cached_api_key_needs_the_database_only_on_a_sensitive_route_and_by_its_own_
         (Route::Ordinary, 0, false),
     ] {
         let failure = failure(verify_cached_key(route, issued_second, None), 1_050);
+        assert_eq!(fault(NoDatabase).allows(&failure), is_allowed, "{failure:?}");
+    }
+}
+
+#[test]
+fn an_old_api_key_is_judged_by_the_verification_that_its_node_reported() {
+    for (verified_second, is_allowed) in [(751, true), (752, false)] {
+        let operation = Operation::Verify {
+            kind: TokenKind::ApiKey,
+            route: Route::Sensitive,
+            issued_at: at(0),
+            accepted: Acceptances {
+                on_any_route: Some(at(999)),
+                on_sensitive_route: None,
+                verified_at: Some(at(verified_second)),
+            },
+        };
+        let failure = failure(operation, 1_050);
         assert_eq!(fault(NoDatabase).allows(&failure), is_allowed, "{failure:?}");
     }
 }
