@@ -187,6 +187,12 @@ impl Run<'_> {
     async fn run_phase(&mut self, phase: Phase, calm_rates: Rates) {
         let name = phase.fault.name();
         self.diagnostics.begin_phase(name);
+        if phase.fault.starts_nodes() {
+            let is_held = self.traffic.hold_busy_lock().await;
+            self.scenario
+                .check(is_held, "budget", || format!("{name}: nobody got the busy lock"));
+        }
+
         let start = self.read_counters();
         let cpu_before = (phase.fault == FaultKind::ManyWrites).then(|| self.read_cpu());
         let fault = self.inject(phase).await;

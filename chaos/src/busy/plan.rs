@@ -52,6 +52,10 @@ impl FaultKind {
         }
     }
 
+    pub(super) fn starts_nodes(self) -> bool {
+        matches!(self, Self::Deploy | Self::CrashLoop)
+    }
+
     fn default_length(self) -> Duration {
         match self {
             Self::ManyWrites => DEFAULT_MANY_WRITES_TIME,

@@ -30,6 +30,10 @@ const LOCK_PERCENT: u32 = 7;
 /// The default number of entries that a log keeps.
 const LOG_ENTRIES: u32 = 4_096;
 
+/// How often a busy lock is released before it is taken. Its log then forgets some releases that gossip still has.
+const BUSY_LOCK_RELEASES: u32 = LOG_ENTRIES + 1_000;
+const BUSY_LOCK_RELEASE_TIME: Duration = Duration::from_secs(20);
+
 /// Values that are cached at once would also expire at once, which would look like the cost of a later fault.
 const FILL_TIME: Duration = Duration::from_secs(20);
 
@@ -43,6 +47,7 @@ pub(super) struct Traffic {
     running: watch::Sender<bool>,
     /// Each returns the longest time by which it fell behind.
     schedules: JoinSet<Duration>,
+    second_callers: JoinSet<()>,
     rng: Rng,
 }
 
@@ -59,6 +64,7 @@ impl Traffic {
             writes_per_second: plan.writes_per_second,
             running,
             schedules: JoinSet::new(),
+            second_callers: JoinSet::new(),
             rng,
         };
 
@@ -142,6 +148,19 @@ impl Traffic {
             .spawn(run_at_rate(began, per_second, move || *running.borrow(), next_request));
     }
 
+    /// Releases one lock more often than its log records, and then holds it against a second caller for a minute.
+    ///
+    /// Returns whether it got the lock.
+    pub(super) async fn hold_busy_lock(&mut self) -> bool {
+        let key = self.rng.next_u64();
+        let releases = (0..BUSY_LOCK_RELEASES)
+            .map(|number| Arc::clone(&self.values).release(key, Rng::new(key, &[number.into()])));
+        spread_over(BUSY_LOCK_RELEASE_TIME, releases).await;
+
+        let second_caller = Arc::clone(&self.values).hold_busy_lock(key, Rng::new(key, &[])).await;
+        second_caller.map(|checks| self.second_callers.spawn(checks)).is_some()
+    }
+
     /// Sends `factor` times the usual writes for a while. Returns the number of further writes.
     pub(super) async fn multiply_writes(&mut self, factor: u32, time: Duration) -> u32 {
         let total = self.writes_per_second * (factor - 1) * time.as_secs() as u32;
@@ -158,6 +177,7 @@ impl Traffic {
     /// Waits for the pending responses. Returns the longest time by which a request started late.
     pub(super) async fn stop(&mut self) -> Duration {
         self.running.send_replace(false);
+        std::mem::take(&mut self.second_callers).join_all().await;
         let lags = std::mem::take(&mut self.schedules).join_all().await;
         lags.into_iter().max().unwrap_or_default()
     }

@@ -1,6 +1,7 @@
 //! Values and locks in the servers' cache API. Whatever was stored must still be there later.
 
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -26,6 +27,8 @@ pub(super) const CHECK_AGES: [Duration; 3] = [
 const HOT_HOLD_TIME: Duration = Duration::from_millis(300);
 /// Besides its overwrites, a round of a hot key stores a value, deletes it, and takes a lock.
 pub(super) const FURTHER_WRITES_PER_ROUND: u32 = 3;
+/// A second caller tries to take a busy lock once in each of these seconds, which outlast the starts of a phase.
+const BUSY_LOCK_SECONDS: RangeInclusive<u64> = 1..=60;
 /// The `ttl` outlasts the last check.
 const WRITE_QUERY: &str = "ttl=2m&tag=shop";
 
@@ -122,6 +125,24 @@ impl ValueClient {
                 return;
             }
         }
+    }
+
+    /// Releases a lock that nobody holds, which still adds an invalidation to its log.
+    pub(super) async fn release(self: Arc<Self>, key: u64, mut rng: Rng) {
+        let _ = self.delete(key, &mut rng).await;
+    }
+
+    /// Takes a lock that has been released often. The returned future tries to take it again, as a second caller.
+    pub(super) async fn hold_busy_lock(self: Arc<Self>, key: u64, mut rng: Rng) -> Option<impl Future<Output = ()>> {
+        let written = self.lock(key, key, &mut rng).await.ok()?;
+
+        Some(async move {
+            for age in BUSY_LOCK_SECONDS.map(Duration::from_secs) {
+                if !self.await_age(written, age).await || self.check_lock(written, age, &mut rng).await == Ok(false) {
+                    return;
+                }
+            }
+        })
     }
 
     /// Overwrites a hot key once, without a check.
