@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// Upper limit of events in a history, more than an hour of the heaviest load.
 const MAX_EVENTS: usize = 4_000_000;
+const CHUNK_EVENTS: usize = 4_096;
 
 /// The ID of a token, from its [`EventKind::Issued`].
 pub type TokenId = u32;
@@ -132,7 +133,37 @@ pub enum ReceiptState {
 #[derive(Clone, Debug)]
 pub struct Recorder {
     began: Instant,
-    events: Arc<Mutex<Vec<Event>>>,
+    events: Arc<Mutex<Events>>,
+}
+
+/// The relays to Redis run in this process, so a pause of the recorder looks like a slow Redis to the nodes. Recording
+/// and counting must therefore neither move nor visit the earlier events.
+#[derive(Debug, Default)]
+struct Events {
+    /// All but the last have [`CHUNK_EVENTS`].
+    chunks: Vec<Vec<Event>>,
+    verifications: usize,
+    unanswered: usize,
+}
+
+impl Events {
+    fn push(&mut self, event: Event) {
+        if let EventKind::Verify { decision, .. } = &event.what {
+            self.verifications += 1;
+            self.unanswered += usize::from(matches!(decision, Decision::Unavailable | Decision::Unknown));
+        }
+
+        match self.chunks.last_mut() {
+            Some(chunk) if chunk.len() < CHUNK_EVENTS => chunk.push(event),
+            _ => {
+                assert!(
+                    self.chunks.len() * CHUNK_EVENTS < MAX_EVENTS,
+                    "more than {MAX_EVENTS} events in one history"
+                );
+                self.chunks.push(vec![event]);
+            }
+        }
+    }
 }
 
 impl Default for Recorder {
@@ -151,12 +182,7 @@ impl Recorder {
     }
 
     pub fn record_between(&self, from: Instant, to: Instant, node: Option<usize>, kind: EventKind) {
-        let mut events = self.events.lock();
-        assert!(
-            events.len() < MAX_EVENTS,
-            "more than {MAX_EVENTS} events in one history"
-        );
-        events.push(Event {
+        self.events.lock().push(Event {
             from: self.micros_at(from),
             to: self.micros_at(to),
             node,
@@ -174,23 +200,32 @@ impl Recorder {
     }
 
     pub fn events(&self) -> Vec<Event> {
-        self.events.lock().clone()
+        self.events.lock().chunks.concat()
     }
 
     /// Number of verifications, and how many of them got 503 or no response.
     pub fn progress(&self) -> (usize, usize) {
         let events = self.events.lock();
-        let decisions = events.iter().filter_map(|event| match &event.what {
-            EventKind::Verify { decision, .. } => Some(decision),
-            _ => None,
-        });
-        decisions.fold((0, 0), |(total, failures), decision| {
-            let is_unanswered = matches!(decision, Decision::Unavailable | Decision::Unknown);
-            (total + 1, failures + usize::from(is_unanswered))
-        })
+        (events.verifications, events.unanswered)
     }
 }
 
 pub fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_history_keeps_its_events_in_order() {
+        let recorder = Recorder::default();
+        let nodes = (0..=2 * CHUNK_EVENTS).map(Some);
+        for node in nodes.clone() {
+            recorder.record_since(Instant::now(), node, EventKind::Recovered);
+        }
+
+        assert!(recorder.events().iter().map(|event| event.node).eq(nodes));
+    }
 }
