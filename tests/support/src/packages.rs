@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::{Arc, Weak};
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::client::{Answer, http, send};
@@ -29,6 +28,14 @@ pub fn source(path: &str) -> PathBuf {
     root().join("clients").join(path)
 }
 
+/// A static is never dropped. The returned shell therefore removes the folder when this process closes its input.
+fn remove_at_exit(folder: &Path) -> Child {
+    let mut shell = Command::new("sh");
+    shell.args(["-c", r#"read -r _; rm -rf "$0""#]).arg(folder);
+    shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
+    shell.spawn().expect("a shell")
+}
+
 /// The installed packages for Node.js and Python.
 #[derive(Debug)]
 pub struct Packages {
@@ -36,21 +43,21 @@ pub struct Packages {
 }
 
 impl Packages {
-    /// Builds the packages as a release does, and installs them. Tests that run at the same time share the result.
+    /// Builds the packages as a release does, and installs them. All tests of a process share the result.
     pub fn install() -> Arc<Self> {
-        static SHARED: Mutex<Weak<Packages>> = Mutex::new(Weak::new());
-        let mut shared = SHARED.lock();
-        if let Some(packages) = shared.upgrade() {
-            return packages;
-        }
-        let packages = Arc::new(Self::empty());
-        let dist = tools::built("authmesh-dist").expect("`cargo build -p authmesh-dist` has run");
-        let mut build = command(dist);
-        build.args(["--only-clients", "--out"]).arg(packages.release());
-        run(build.current_dir(root()).env("SOURCE_DATE_EPOCH", "1700000000"));
-        packages.add(&packages.release().join(NPM_TARBALL), &packages.release().join(WHEEL));
-        *shared = Arc::downgrade(&packages);
-        packages
+        static SHARED: OnceLock<(Arc<Packages>, Child)> = OnceLock::new();
+        let (packages, _cleaner) = SHARED.get_or_init(|| {
+            let packages = Self::empty();
+            let dist = tools::built("authmesh-dist").expect("`cargo build -p authmesh-dist` has run");
+            let mut build = command(dist);
+            build.args(["--only-clients", "--out"]).arg(packages.release());
+            run(build.current_dir(root()).env("SOURCE_DATE_EPOCH", "1700000000"));
+            packages.add(&packages.release().join(NPM_TARBALL), &packages.release().join(WHEEL));
+
+            let cleaner = remove_at_exit(packages.folder.path());
+            (Arc::new(packages), cleaner)
+        });
+        Arc::clone(packages)
     }
 
     /// Installs the packages of an earlier commit. Returns `None` if the clone does not have that commit.
