@@ -243,11 +243,20 @@ fn install_python() -> PathBuf {
             }
         };
         run(Path::new("python3"), &["-m", "venv", "."]);
+        copy_libraries_of_package_tests(&staging_dir.join("bin/python"));
         // Wheels run no scripts when they are installed. Python compiles the few modules that the tests import.
         let pip =
             "-m pip install --disable-pip-version-check --quiet --no-compile --only-binary :all: -r requirements.txt";
         run(&staging_dir.join("bin/python"), &pip.split(' ').collect::<Vec<_>>());
     })
+}
+
+/// The tests of the package for Python install most of the same libraries, and copying is much faster than pip.
+fn copy_libraries_of_package_tests(python: &Path) {
+    let libraries = install_with("libraries.py", "python");
+    let script = "import shutil, sys, sysconfig; \
+                  shutil.copytree(sys.argv[1], sysconfig.get_path('purelib'), dirs_exist_ok=True)";
+    process::run(Command::new(python).args(["-c", script]).arg(libraries));
 }
 
 fn install_node_modules() -> PathBuf {
