@@ -9,12 +9,13 @@ use crate::cli::Cli;
 use crate::manual::{cell, check_generated, pages};
 
 const CONNECTION_OPTIONS: [&str; 5] = ["admin_url", "config", "state_dir", "token_file", "ca_file"];
+/// A command refers to an earlier one with which it shares at least so many options.
+const MIN_SHARED_OPTIONS: usize = 5;
 
-/// The start of the page, up to the table of the options in [`CONNECTION_OPTIONS`].
 const INTRODUCTION: &str = "\
-This page lists every `authmesh` command with its options, exit codes and examples. `authmesh COMMAND --help` prints the
-same text, and `authmesh man DIR` writes it as man pages. When several subcommands share their exit codes and examples,
-the page shows them once, under the first of those subcommands.
+This page lists every `authmesh` command with its options and exit codes. `authmesh COMMAND --help` adds details and
+examples, and `authmesh man DIR` writes man pages. A command exits with 0 on success, and with 2 after an error, unless
+the page lists further codes. When several subcommands share their codes, the page shows them under the first one.
 
 Commands read tokens from standard input, and credentials from files or environment variables. They never accept a
 secret as an argument, because every user of the machine can see arguments in the process list. You can paste a token
@@ -28,8 +29,6 @@ In scripts, use `--json` and the exit codes, because the wording of the text can
 defines the terms.
 
 ## Choose a node
-
-Every command that calls the admin API of a running node has these options:
 
 ";
 
@@ -64,51 +63,106 @@ fn rows<'a>(options: impl Iterator<Item = &'a Arg>) -> String {
     rows
 }
 
-/// Describes a command and its subcommands. `helps` has the help texts that are already on the page, because commands
-/// share them.
-fn describe(command: &Command, path: &str, page: &mut String, helps: &mut Vec<String>) {
-    let path = format!("{path}{}", command.get_name());
-    let about = command.get_long_about().or(command.get_about());
-    let about = about.map(ToString::to_string).unwrap_or_default();
-    let paragraphs: Vec<&str> = about.split("\n\n").map(|text| text.trim_end_matches('.')).collect();
-    let subcommands: Vec<&Command> = command
-        .get_subcommands()
-        .filter(|one| one.get_name() != "help")
-        .collect();
-    if subcommands.is_empty() {
-        writeln!(page, "## `{path}`\n\n{}.\n", paragraphs.join(".\n\n")).unwrap();
+fn calls_a_node(command: &Command) -> bool {
+    CONNECTION_OPTIONS
+        .iter()
+        .all(|name| command.get_arguments().any(|one| one.get_id() == name))
+}
+
+fn is_connection_option(option: &Arg) -> bool {
+    CONNECTION_OPTIONS.contains(&option.get_id().as_str())
+}
+
+/// The sections of the commands, and what they have said so far.
+#[derive(Default)]
+struct Sections<'a> {
+    text: String,
+    described: Vec<(String, &'a Command)>,
+}
+
+impl<'a> Sections<'a> {
+    /// Describes a command and its subcommands.
+    fn describe(&mut self, command: &'a Command, parent_path: &str) {
+        let path = format!("{parent_path}{}", command.get_name());
+        let about = command.get_long_about().or(command.get_about());
+        let about = about.map(ToString::to_string).unwrap_or_default();
+
+        if !command.has_subcommands() {
+            let paragraphs: Vec<&str> = about.split("\n\n").map(|text| text.trim_end_matches('.')).collect();
+            writeln!(self.text, "## `{path}`\n\n{}.\n", paragraphs.join(".\n\n")).unwrap();
+            self.describe_usage(command, &path);
+            self.describe_options(command);
+            self.describe_exit_codes(command);
+            self.described.push((path.clone(), command));
+        }
+
+        for alias in command.get_visible_aliases() {
+            let note = format!("`authmesh {alias}` is an alias of this command");
+            writeln!(self.text, "## `{path}`\n\n{about}. {note}.\n").unwrap();
+        }
+        for subcommand in command.get_subcommands().filter(|one| one.get_name() != "help") {
+            self.describe(subcommand, &format!("{path} "));
+        }
+    }
+
+    /// Omits a usage line that would only repeat the heading.
+    fn describe_usage(&mut self, command: &Command, path: &str) {
         let usage = command.clone().render_usage().to_string();
-        writeln!(page, "```text\n{}\n```\n", usage.trim_start_matches("Usage: ").trim()).unwrap();
-        let calls_a_node = CONNECTION_OPTIONS
+        let usage = usage.trim_start_matches("Usage: ").trim();
+        if usage.trim_end_matches(" [OPTIONS]") != path {
+            writeln!(self.text, "```text\n{usage}\n```\n").unwrap();
+        }
+    }
+
+    fn describe_options(&mut self, command: &Command) {
+        let own_options = || {
+            let options = command.get_arguments();
+            options.filter(|one| !(calls_a_node(command) && is_connection_option(one)))
+        };
+        let (earlier_path, shared) = self
+            .described
             .iter()
-            .all(|name| command.get_arguments().any(|one| one.get_id() == name));
-        let is_shared = |one: &&Arg| calls_a_node && CONNECTION_OPTIONS.contains(&one.get_id().as_str());
-        let options = rows(command.get_arguments().filter(|one| !is_shared(one)));
+            .map(|(path, earlier)| {
+                let earlier_rows = rows(earlier.get_arguments());
+                let is_shared = |one: &&Arg| {
+                    let row = rows([*one].into_iter());
+                    one.get_long().is_some() && !row.is_empty() && earlier_rows.contains(&row)
+                };
+                (path.clone(), own_options().filter(is_shared).collect::<Vec<_>>())
+            })
+            .find(|(_, shared)| shared.len() >= MIN_SHARED_OPTIONS)
+            .unwrap_or_default();
+
+        let options = rows(own_options().filter(|one| !shared.contains(one)));
         if !options.is_empty() {
-            writeln!(page, "| option | meaning |\n| --- | --- |\n{options}").unwrap();
+            writeln!(self.text, "| option | meaning |\n| --- | --- |\n{options}").unwrap();
         }
-        if calls_a_node {
-            writeln!(
-                page,
-                "This command also has the options that [choose a node](#choose-a-node).\n"
-            )
-            .unwrap();
-        }
-        let help = command.get_after_help().map(|help| help.to_string().trim().to_owned());
-        if let Some(help) = help.filter(|help| !helps.contains(help)) {
-            writeln!(page, "```text\n{help}\n```\n").unwrap();
-            helps.push(help);
+        if !shared.is_empty() {
+            let names = shared.iter().filter_map(|one| one.get_long());
+            let names = names.map(|name| format!("`--{name}`")).collect::<Vec<_>>().join(", ");
+            let link = format!("[`{earlier_path}`](#{})", earlier_path.replace(' ', "-"));
+            writeln!(self.text, "It also has these options of {link}: {names}.\n").unwrap();
         }
     }
-    for alias in command.get_visible_aliases() {
-        writeln!(
-            page,
-            "## `{path}`\n\n{about}. `authmesh {alias}` is an alias of this command.\n"
-        )
-        .unwrap();
-    }
-    for subcommand in subcommands {
-        describe(subcommand, &format!("{path} "), page, helps);
+
+    fn describe_exit_codes(&mut self, command: &Command) {
+        let Some(help) = command.get_after_help() else {
+            return;
+        };
+        let mut earlier_helps = self.described.iter().map(|(_, earlier)| earlier.get_after_help());
+        if earlier_helps.any(|earlier| earlier == Some(help)) {
+            return;
+        }
+
+        let help = help.to_string();
+        let codes = help.split("\n\n").find(|text| text.starts_with("Exit codes:"));
+        let codes = codes.unwrap_or_else(|| panic!("{} has no exit codes", command.get_name()));
+        let mut numbers = codes
+            .lines()
+            .filter_map(|line| line.split_whitespace().next()?.parse::<u8>().ok());
+        if numbers.any(|number| number != 0 && number != 2) {
+            writeln!(self.text, "```text\n{}\n```\n", codes.trim()).unwrap();
+        }
     }
 }
 
@@ -116,15 +170,20 @@ fn describe(command: &Command, path: &str, page: &mut String, helps: &mut Vec<St
 fn reference_of_the_command_line_is_up_to_date() {
     let mut cli = Cli::command();
     cli.build();
-    let mut page = INTRODUCTION.to_owned();
+    let mut sections = Sections::default();
+    sections.describe(&cli, "");
+
+    let callers = sections.described.iter().filter(|(_, command)| calls_a_node(command));
+    let callers = callers.map(|(path, _)| format!("`{}`", path.trim_start_matches("authmesh ")));
+    let callers = callers.collect::<Vec<_>>().join(", ");
     let status = cli.find_subcommand("status").unwrap();
-    let shared = rows(
-        status
-            .get_arguments()
-            .filter(|one| CONNECTION_OPTIONS.contains(&one.get_id().as_str())),
+    let options = rows(status.get_arguments().filter(|one| is_connection_option(one)));
+
+    let page = format!(
+        "{INTRODUCTION}These commands call the admin API of a running node: {callers}. They also have these \
+         options:\n\n| option | meaning |\n| --- | --- |\n{options}\n{}",
+        sections.text
     );
-    writeln!(page, "| option | meaning |\n| --- | --- |\n{shared}").unwrap();
-    describe(&cli, "", &mut page, &mut Vec::new());
     check_generated("command-line.md", "Command line", &page);
 }
 

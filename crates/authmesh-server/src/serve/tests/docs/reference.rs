@@ -18,15 +18,14 @@ fn reference_of_problems_is_up_to_date() {
                     The URI is only an identifier, not a web page, and its meaning never changes. Over gRPC, the name \
                     is in the `authmesh-problem` metadata.\n\n**A 503 response never means that the token is invalid.** Keep \
                     the token, and retry after the time in `Retry-After`.\n\nThe [glossary](glossary.md) \
-                    defines the terms.\n\n## Tokens and requests\n\n| name | status | title \
-                    | meaning and what to do |\n| --- | --- | --- | --- |\n"
+                    defines the terms.\n\n## Tokens and requests\n\n| name | status \
+                    | meaning and what to do |\n| --- | --- | --- |\n"
         .to_owned();
     for kind in problem_types() {
         let name = kind.name;
         let status = kind.status.as_u16();
-        let title = kind.title;
         let meaning = cell(kind.meaning);
-        writeln!(page, "| `{name}` | {status} | {title} | {meaning} |").unwrap();
+        writeln!(page, "| `{name}` | {status} | {meaning} |").unwrap();
     }
     page.push_str("\n## Admin API and cache API\n\n| name | status | meaning |\n| --- | --- | --- |\n");
     for (name, status, meaning) in problem::NAMES {
@@ -86,52 +85,72 @@ fn fields<'a>(document: &'a Value, schema: &'a Value) -> &'a Value {
     }
 }
 
+fn description(value: &Value) -> String {
+    cell(value["description"].as_str().unwrap_or_default())
+}
+
+/// The name, the type and the meaning of each parameter of an operation, and of each field of its body.
+fn inputs(document: &Value, path_item: &Value, operation: &Value) -> Vec<[String; 3]> {
+    let mut inputs = Vec::new();
+    let parameters = [&path_item["parameters"], &operation["parameters"]];
+    for parameter in parameters.into_iter().filter_map(Value::as_array).flatten() {
+        let parameter = resolve(document, parameter);
+        if parameter["in"] == "query" {
+            let name = format!("`?{}`", parameter["name"].as_str().unwrap());
+            inputs.push([name, kind(document, &parameter["schema"]), description(parameter)]);
+        }
+    }
+
+    let body = resolve(document, &operation["requestBody"]);
+    let schema = &body["content"]["application/json"]["schema"];
+    for (name, field) in fields(document, schema).as_object().into_iter().flatten() {
+        inputs.push([format!("`{name}`"), kind(document, field), description(field)]);
+    }
+    inputs
+}
+
+/// Services call the endpoints that revoke, so those get a section each. The others mostly serve the CLI.
 #[test]
 fn reference_of_the_admin_api_is_up_to_date() {
     let document: Value = serde_json::from_str(&DOCUMENT).unwrap();
     check("reference/admin-api.json", |_| format!("{document:#}\n"));
 
-    let mut page = "## Admin API\n\nThe admin API is for operators, and for services that sign users out. It listens \
-                    on `admin.listen`. Authenticate with the admin token (`admin.token_file` or `AUTHMESH_ADMIN_TOKEN`) or \
-                    with [an operator's credential](../run/monitoring.md#operators-and-roles). [Revoke \
-                    tokens](../sign-out/revoke.md) shows a complete request.\n\nEach endpoint below lists the minimum role \
-                    that it requires. Fields belong in the JSON body unless they are marked as query or path \
-                    parameters. [The OpenAPI document](admin-api.json) also describes the responses.\n\n"
+    let mut sections = "## Admin API\n\nThe admin API is for operators, and for services that sign users out. It \
+                        listens on `admin.listen`. Authenticate with the admin token (`admin.token_file` or \
+                        `AUTHMESH_ADMIN_TOKEN`) or with [an operator's \
+                        credential](../run/monitoring.md#operators-and-roles). [Revoke tokens](../sign-out/revoke.md) \
+                        shows a complete request.\n\nEach endpoint below lists the minimum role that it requires. A field \
+                        that begins with `?` is a query parameter, and the others belong in the JSON body. [The OpenAPI \
+                        document](admin-api.json) describes all endpoints, fields and responses.\n\n"
         .to_owned();
-    for (path, operations) in document["paths"].as_object().unwrap() {
-        for (method, operation) in operations
-            .as_object()
-            .unwrap()
-            .iter()
-            .filter(|(_, one)| one["responses"].is_object())
-        {
-            let about = |value: &Value| cell(value["description"].as_str().unwrap_or_default());
-            writeln!(page, "### `{} {path}`\n\n{}\n", method.to_uppercase(), about(operation)).unwrap();
-            let mut rows = String::new();
-            let parameters = [&operations["parameters"], &operation["parameters"]];
-            for parameter in parameters.into_iter().filter_map(Value::as_array).flatten() {
-                let parameter = resolve(&document, parameter);
-                let name = parameter["name"].as_str().unwrap();
-                let kind = kind(&document, &parameter["schema"]);
-                writeln!(
-                    rows,
-                    "| `{name}` ({} parameter) | {kind} | {} |",
-                    parameter["in"].as_str().unwrap(),
-                    about(parameter)
-                )
-                .unwrap();
-            }
-            let body = resolve(&document, &operation["requestBody"]);
-            let schema = &body["content"]["application/json"]["schema"];
-            for (name, field) in fields(&document, schema).as_object().into_iter().flatten() {
-                writeln!(rows, "| `{name}` | {} | {} |", kind(&document, field), about(field)).unwrap();
-            }
-            if !rows.is_empty() {
-                writeln!(page, "| field | type | meaning |\n| --- | --- | --- |\n{rows}").unwrap();
+    let mut others =
+        "### Other endpoints\n\n| endpoint | purpose | role | fields |\n| --- | --- | --- | --- |\n".to_owned();
+    for (path, path_item) in document["paths"].as_object().unwrap() {
+        let operations = path_item.as_object().unwrap().iter();
+        for (method, operation) in operations.filter(|(_, one)| one["responses"].is_object()) {
+            let endpoint = format!("`{} {path}`", method.to_uppercase());
+            let description = description(operation);
+            let inputs = inputs(&document, path_item, operation);
+
+            if path.starts_with("/v1/revocations") {
+                writeln!(sections, "### {endpoint}\n\n{description}\n").unwrap();
+                sections.push_str("| field | type | meaning |\n| --- | --- | --- |\n");
+                for input in inputs {
+                    writeln!(sections, "| {} |", input.join(" | ")).unwrap();
+                }
+                sections.push('\n');
+            } else {
+                let summary = operation["summary"].as_str().unwrap();
+                let role = description
+                    .rsplit_once("Role: ")
+                    .map(|(_, role)| role.trim_end_matches('.'));
+                let role = role.unwrap_or("none");
+                let names = inputs.into_iter().map(|[name, ..]| name).collect::<Vec<_>>().join(", ");
+                writeln!(others, "| {endpoint} | {summary} | {role} | {names} |").unwrap();
             }
         }
     }
-    check_generated_part("reference/http-api.md", &page);
+    check_generated_part("reference/http-api.md", &(sections + &others));
 }
 
 /// Viewers show a summary beside its path, and cut a long one off.

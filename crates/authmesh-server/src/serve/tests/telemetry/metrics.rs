@@ -213,6 +213,16 @@ async fn exported_metrics_match_the_table() {
     assert_eq!(types.count(), known.len(), "{text}");
 }
 
+fn describe_attribute(attribute: &authmesh_core::MetricAttribute) -> String {
+    let values: Vec<String> = attribute.values.iter().map(|value| format!("`{value}`")).collect();
+    let about = match (values.is_empty(), attribute.about) {
+        (true, about) => about.to_owned(),
+        (false, "") => values.join(", "),
+        (false, about) => format!("{} ({about})", values.join(", ")),
+    };
+    format!("`{}`: {about}", attribute.name)
+}
+
 #[test]
 fn reference_of_metrics_is_up_to_date() {
     let mut page = String::from(
@@ -224,7 +234,8 @@ fn reference_of_metrics_is_up_to_date() {
          Helm chart includes [a dashboard](../../helm/authmesh/VALUES.md#metrics). To build your own, start with \
          `authmesh_coherent`, `authmesh_blind_seconds`, `authmesh_requests_total`, \
          `authmesh_verify_answers_total`, `authmesh_verify_duration_seconds`, \
-         `authmesh_gossip_redis_proof_age_seconds` and `authmesh_keys_trusted_seconds`.\n\n| metric | type | \
+         `authmesh_gossip_redis_proof_age_seconds` and `authmesh_keys_trusted_seconds`.\n\nAn attribute \
+         without a description has the one that it last had further up.\n\n| metric | type | \
          attributes | meaning | when to investigate |\n| --- | --- | --- | --- | --- |\n",
     );
     // The texts name metrics as OpenTelemetry does. Readers search for the names in the first column.
@@ -237,17 +248,18 @@ fn reference_of_metrics_is_up_to_date() {
             )
         })
     };
+    let mut last_descriptions = std::collections::HashMap::new();
     for metric in authmesh_core::metrics() {
-        let attribute = |attribute: &authmesh_core::MetricAttribute| {
-            let words: Vec<String> = attribute.values.iter().map(|value| format!("`{value}`")).collect();
-            let about = match (words.is_empty(), attribute.about) {
-                (true, about) => about.to_owned(),
-                (false, "") => words.join(", "),
-                (false, about) => format!("{} ({about})", words.join(", ")),
-            };
-            format!("`{}`: {about}", attribute.name)
-        };
-        let attributes: Vec<String> = metric.attributes.iter().map(attribute).collect();
+        let mut attributes = Vec::new();
+        for attribute in metric.attributes {
+            let description = describe_attribute(attribute);
+            let last_description = last_descriptions.insert(attribute.name, description.clone());
+            attributes.push(if last_description.as_ref() == Some(&description) {
+                format!("`{}`", attribute.name)
+            } else {
+                description
+            });
+        }
         writeln!(
             page,
             "| `{}` | {} | {} | {} | {} |",
