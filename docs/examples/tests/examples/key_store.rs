@@ -1,4 +1,4 @@
-//! The manual's custom key store, with a real PostgreSQL.
+//! A custom key store, and its test with a real PostgreSQL. `docs/rust/configure.md` explains such stores.
 
 use std::sync::Arc;
 use std::time::Duration;
