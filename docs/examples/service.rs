@@ -1,4 +1,14 @@
-//! A service in production, as a member of a cluster. `docs/rust/production.md` explains it, and lists its variables.
+//! A service in production, as a member of a cluster. `docs/rust/production.md` explains it.
+//!
+//! Set the cluster's variables and those below. Then run `cargo run -p authmesh-examples --example service`.
+//!
+//! | variable | value |
+//! | --- | --- |
+//! | `ISSUER`, `AUDIENCE` | The `iss` and `aud` of the tokens. Required. |
+//! | `PUBLIC_KEY_FILE` | A PEM file. Without it, the service finds the issuer's JWKS by discovery. |
+//! | `SIGN_OUT_REQUEST`, `CLIENT_ID`, `CLIENT_SECRET` | The sign-out request to the provider, and its credentials. |
+//! | `ALLOW_HTTP` | `1` allows a provider without TLS, for tests. |
+//! | `LISTEN` | The default is `0.0.0.0:8080`. |
 
 use std::net::TcpListener;
 use std::sync::Arc;
