@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { it } from 'node:test';
+import { describe, it } from 'node:test';
 import { promisify } from 'node:util';
 
 import { FakeMesh } from 'authmesh/testing';
@@ -66,98 +66,100 @@ async function serveHook(t, mesh, secret) {
   return async (token) => (await fetch(url, { headers: { authorization: `Bearer ${token}` } })).status;
 }
 
-for (const [name, setUp] of Object.entries({ fake: () => createApplication(createFake()), node: followNode })) {
-  it(`the ${name} takes an application's own tokens`, async (t) => {
-    const { mesh, secret, sign, signIn, codes } = await setUp(t);
+async function checkOwnTokens(t, { mesh, secret, sign, signIn, codes }) {
+  await t.test('the shared cases', async () => {
+    for (const { changes, claims, access, refresh } of FIXTURE.cases) {
+      const token = sign(changes);
+      assert.deepEqual([changes, ...(await codes([token, token], claims))], [changes, access, refresh]);
+    }
+  });
 
-    await t.test('the shared cases', async () => {
-      for (const { changes, claims, access, refresh } of FIXTURE.cases) {
-        const token = sign(changes);
-        assert.deepEqual([changes, ...(await codes([token, token], claims))], [changes, access, refresh]);
+  await t.test('both tokens expire', async () => {
+    const tokens = ['access', 'refresh'].map((type) => sign({ iat: -200, exp: -100, token_type: type }));
+    assert.deepEqual(await codes(tokens), ['expired', 'expired']);
+  });
+
+  await t.test('sign-outs cover both tokens, and spare the next sign-in', async () => {
+    const [phone, laptop, unseen] = [1, 2, 3].map((session) => signIn('9007199254740993n', session));
+    const bystander = signIn('9007199254740992n', 4);
+    await mesh.signOutSession(await mesh.verify(phone[0]));
+    assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
+    const claims = await mesh.verifyRefreshToken(laptop[1]);
+    await mesh.signOut({ token: laptop[1] });
+    assert.deepEqual(await codes(laptop), ['', 'revoked']);
+    await mesh.signOutUser(claims);
+    assert.deepEqual(await codes(signIn('9007199254740993n', 5)), ['', '']);
+    assert.deepEqual([...(await codes(unseen)), ...(await codes(bystander))], ['revoked', 'revoked', '', '']);
+  });
+
+  await t.test('an ID may be an integer', async () => {
+    const [phone, laptop, other] = [signIn(0, 11), signIn(0, 12), signIn('9007199254740995n', 13)];
+    await mesh.signOut({ subject: 0, exceptSession: 12 });
+    assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
+    await mesh.signOut({ session: 12 });
+    await mesh.signOut({ subject: 9007199254740995n });
+    assert.deepEqual([...(await codes(laptop)), ...(await codes(other))], Array(4).fill('revoked'));
+  });
+
+  await t.test('check takes a missing session from the token', async () => {
+    for (const [session, login] of Object.entries({ absent: undefined, null: null, empty: {} })) {
+      const tokens = ['seen', 'unseen'].map((jti) => sign({ login: { id: session }, jti }));
+      const check = (token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders', login });
+      assert.equal(check(tokens[0]), 'accepted');
+      await mesh.signOut({ session });
+      assert.deepEqual(tokens.map(check), ['revoked', 'revoked']);
+    }
+  });
+
+  await t.test('check rejects a token from the future', () => {
+    const tokens = [290, 400, Date.now()].map((ahead) => sign({ iat: ahead, exp: ahead + 600 }));
+    const reasons = tokens.map((token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders' }));
+    assert.deepEqual(reasons, ['accepted', 'invalid', 'invalid']);
+  });
+
+  await t.test('check applies both values of a replaced claim', async () => {
+    for (const target of ['subject', 'session']) {
+      for (const owner of ['token', 'service']) {
+        const ids = { token: `token-${target}-${owner}`, service: `service-${target}-${owner}` };
+        const token = sign({ user_id: ids.token, login: { id: ids.token } });
+        const claims = { ...jwt.decode(token), iss: 'orders', user_id: ids.service, login: { id: ids.service } };
+        assert.equal(judge(mesh, token, claims), 'accepted');
+        await mesh.signOut({ [target]: ids[owner] });
+        assert.equal(judge(mesh, token, claims), 'revoked', ids[owner]);
       }
-    });
+    }
+  });
 
-    await t.test('both tokens expire', async () => {
-      const tokens = ['access', 'refresh'].map((type) => sign({ iat: -200, exp: -100, token_type: type }));
-      assert.deepEqual(await codes(tokens), ['expired', 'expired']);
-    });
+  await t.test('the hook of express-jwt rejects refresh tokens and signed-out tokens', async (t) => {
+    const [statusOf, [access, refresh]] = [await serveHook(t, mesh, secret), signIn(45, 31)];
+    assert.equal(await statusOf(access), 200);
+    assert.equal(await statusOf(refresh), 401);
+    await mesh.signOut({ token: access });
+    assert.equal(await statusOf(access), 401);
+  });
 
-    await t.test('sign-outs cover both tokens, and spare the next sign-in', async () => {
-      const [phone, laptop, unseen] = [1, 2, 3].map((session) => signIn('9007199254740993n', session));
-      const bystander = signIn('9007199254740992n', 4);
-      await mesh.signOutSession(await mesh.verify(phone[0]));
-      assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
-      const claims = await mesh.verifyRefreshToken(laptop[1]);
-      await mesh.signOut({ token: laptop[1] });
-      assert.deepEqual(await codes(laptop), ['', 'revoked']);
-      await mesh.signOutUser(claims);
-      assert.deepEqual(await codes(signIn('9007199254740993n', 5)), ['', '']);
-      assert.deepEqual([...(await codes(unseen)), ...(await codes(bystander))], ['revoked', 'revoked', '', '']);
-    });
+  await t.test('claims without iss belong to the issuer that omits it', async () => {
+    const tokens = signIn(44, 30);
+    await assert.rejects(mesh.signOutUser({ sub: '44' }), { name: 'SignOutError' });
+    await mesh.signOutUser(jwt.decode(tokens[0]));
+    assert.deepEqual(await codes(tokens), ['revoked', 'revoked']);
+  });
 
-    await t.test('an ID may be an integer', async () => {
-      const [phone, laptop, other] = [signIn(0, 11), signIn(0, 12), signIn('9007199254740995n', 13)];
-      await mesh.signOut({ subject: 0, exceptSession: 12 });
-      assert.deepEqual([...(await codes(phone)), ...(await codes(laptop))], ['revoked', 'revoked', '', '']);
-      await mesh.signOut({ session: 12 });
-      await mesh.signOut({ subject: 9007199254740995n });
-      assert.deepEqual([...(await codes(laptop)), ...(await codes(other))], Array(4).fill('revoked'));
-    });
-
-    await t.test('check takes a missing session from the token', async () => {
-      for (const [session, login] of Object.entries({ absent: undefined, null: null, empty: {} })) {
-        const tokens = ['seen', 'unseen'].map((jti) => sign({ login: { id: session }, jti }));
-        const check = (token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders', login });
-        assert.equal(check(tokens[0]), 'accepted');
-        await mesh.signOut({ session });
-        assert.deepEqual(tokens.map(check), ['revoked', 'revoked']);
-      }
-    });
-
-    await t.test('check rejects a token from the future', () => {
-      const tokens = [290, 400, Date.now()].map((ahead) => sign({ iat: ahead, exp: ahead + 600 }));
-      const reasons = tokens.map((token) => judge(mesh, token, { ...jwt.decode(token), iss: 'orders' }));
-      assert.deepEqual(reasons, ['accepted', 'invalid', 'invalid']);
-    });
-
-    await t.test('check applies both values of a replaced claim', async () => {
-      for (const target of ['subject', 'session']) {
-        for (const owner of ['token', 'service']) {
-          const ids = { token: `token-${target}-${owner}`, service: `service-${target}-${owner}` };
-          const token = sign({ user_id: ids.token, login: { id: ids.token } });
-          const claims = { ...jwt.decode(token), iss: 'orders', user_id: ids.service, login: { id: ids.service } };
-          assert.equal(judge(mesh, token, claims), 'accepted');
-          await mesh.signOut({ [target]: ids[owner] });
-          assert.equal(judge(mesh, token, claims), 'revoked', ids[owner]);
-        }
-      }
-    });
-
-    await t.test('the hook of express-jwt rejects refresh tokens and signed-out tokens', async (t) => {
-      const [statusOf, [access, refresh]] = [await serveHook(t, mesh, secret), signIn(45, 31)];
-      assert.equal(await statusOf(access), 200);
-      assert.equal(await statusOf(refresh), 401);
-      await mesh.signOut({ token: access });
-      assert.equal(await statusOf(access), 401);
-    });
-
-    await t.test('claims without iss belong to the issuer that omits it', async () => {
-      const tokens = signIn(44, 30);
-      await assert.rejects(mesh.signOutUser({ sub: '44' }), { name: 'SignOutError' });
-      await mesh.signOutUser(jwt.decode(tokens[0]));
-      assert.deepEqual(await codes(tokens), ['revoked', 'revoked']);
-    });
-
-    await t.test('check needs claims that a sign-out cannot miss', async () => {
-      const token = sign({ user_id: 43, sub: 'the same for all' });
-      const claims = { ...jwt.decode(token), iss: 'orders' };
-      const reasons = ['iss', 'user_id', 'iat'].map((name) => judge(mesh, token, { ...claims, [name]: undefined }));
-      assert.deepEqual([...reasons, judge(mesh, token, claims)], ['issuer', 'invalid', 'invalid', 'accepted']);
-      await mesh.signOutUser(claims);
-      assert.equal(judge(mesh, token, claims), 'revoked');
-    });
+  await t.test('check needs claims that a sign-out cannot miss', async () => {
+    const token = sign({ user_id: 43, sub: 'the same for all' });
+    const claims = { ...jwt.decode(token), iss: 'orders' };
+    const reasons = ['iss', 'user_id', 'iat'].map((name) => judge(mesh, token, { ...claims, [name]: undefined }));
+    assert.deepEqual([...reasons, judge(mesh, token, claims)], ['issuer', 'invalid', 'invalid', 'accepted']);
+    await mesh.signOutUser(claims);
+    assert.equal(judge(mesh, token, claims), 'revoked');
   });
 }
+
+// The two run at the same time, because most of their sign-outs wait for the next second.
+describe("an application's own tokens", { concurrency: true }, () => {
+  it('work with the fake', (t) => checkOwnTokens(t, createApplication(createFake())));
+  it('work with a node', async (t) => checkOwnTokens(t, await followNode(t)));
+});
 
 it('the hook of express-jwt responds with 503 until the revocations have arrived', async (t) => {
   const unavailableNode = await serve(t, (_, response) => response.writeHead(503).end());
