@@ -163,9 +163,21 @@ fn go_at(program: &Path) -> Command {
     let mut go = process::command(program);
     go.env("GOCACHE", target_dir().join("tools/go-cache"));
     go.env("GOTOOLCHAIN", "local").env("CC", "cc").env("CGO_ENABLED", "1");
-    // With the same flags everywhere, the standard library is compiled once. The compiler's flags and the settings of
-    // its garbage collector halve that time. Tests call `go vet` themselves.
-    go.env("GOFLAGS", "-race -vet=off '-gcflags=all=-N -l -dwarf=false'");
+
+    // With the same flags everywhere, the standard library is compiled once.
+    let flags = [
+        "-race",
+        // Tests call `go vet` themselves.
+        "-vet=off",
+        // The resolvers in C take seconds to compile.
+        "-tags=netgo,osusergo",
+        "'-gcflags=all=-N -l -dwarf=false'",
+        // Only the lints compile this large library with these flags, and they run none of it.
+        "'-gcflags=github.com/redis/...=-N -l -dwarf=false -race=false'",
+    ];
+    go.env("GOFLAGS", flags.join(" "));
+
+    // The compiler would otherwise spend much of its time on collecting garbage.
     go.env("GOGC", "off").env("GOMEMLIMIT", "1GiB");
     go
 }
