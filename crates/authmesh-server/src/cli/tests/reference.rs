@@ -14,8 +14,8 @@ const MIN_SHARED_OPTIONS: usize = 5;
 
 const INTRODUCTION: &str = "\
 This page lists every `authmesh` command with its options and exit codes. `authmesh COMMAND --help` adds details and
-examples, and `authmesh man DIR` writes man pages. A command exits with 0 on success, and with 2 after an error, unless
-the page lists further codes. When several subcommands share their codes, the page shows them under the first one.
+examples, and `authmesh man DIR` writes man pages. When several subcommands share their exit codes, the page
+shows them under the first one.
 
 Commands read tokens from standard input, and credentials from files or environment variables. They never accept a
 secret as an argument, because every user of the machine can see arguments in the process list. You can paste a token
@@ -157,12 +157,7 @@ impl<'a> Sections<'a> {
         let help = help.to_string();
         let codes = help.split("\n\n").find(|text| text.starts_with("Exit codes:"));
         let codes = codes.unwrap_or_else(|| panic!("{} has no exit codes", command.get_name()));
-        let mut numbers = codes
-            .lines()
-            .filter_map(|line| line.split_whitespace().next()?.parse::<u8>().ok());
-        if numbers.any(|number| number != 0 && number != 2) {
-            writeln!(self.text, "```text\n{}\n```\n", codes.trim()).unwrap();
-        }
+        writeln!(self.text, "```text\n{}\n```\n", codes.trim()).unwrap();
     }
 }
 

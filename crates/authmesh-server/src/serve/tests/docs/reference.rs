@@ -11,6 +11,9 @@ use crate::serve::api::rest::problem;
 use crate::serve::api::tokens;
 use crate::serve::base::problems::SERVER_PROBLEM_KINDS;
 
+/// The page gives this advice once, above its tables.
+const ADVICE_FOR_503: &str = "The token may be valid: keep it, and try again after Retry-After.";
+
 #[test]
 fn reference_of_problems_is_up_to_date() {
     let mut page = "Use this page to look up an error response. authmesh returns errors as problem details (RFC \
@@ -24,7 +27,10 @@ fn reference_of_problems_is_up_to_date() {
     for kind in problem_types() {
         let name = kind.name;
         let status = kind.status.as_u16();
-        let meaning = cell(kind.meaning);
+        let meaning = match kind.meaning.trim_end_matches(ADVICE_FOR_503).trim_end() {
+            "" => format!("{}.", kind.title),
+            meaning => cell(meaning),
+        };
         writeln!(page, "| `{name}` | {status} | {meaning} |").unwrap();
     }
     page.push_str("\n## Admin API and cache API\n\n| name | status | meaning |\n| --- | --- | --- |\n");
