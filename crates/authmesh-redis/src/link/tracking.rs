@@ -7,7 +7,7 @@
 //! the same client.
 //!
 //! The cache is only an optimization: if it does not return a head, the caller reads that head from Redis.
-//! `docs/design/decisions/0092-heads-are-cached-with-client-tracking.md` gives the reasons for each check.
+//! "Cached heads" in `docs/design/protocol/redis.md` gives the reasons for each check.
 
 use std::sync::Arc;
 
