@@ -28,7 +28,7 @@ impl Start {
         }
     }
 
-    /// Call this when the node has joined.
+    /// Call this when the node has joined, and has synced with all members.
     pub(super) const fn end(&mut self) {
         self.ends_at = Moment::ORIGIN;
     }

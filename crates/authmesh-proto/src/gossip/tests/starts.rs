@@ -65,6 +65,26 @@ fn a_load_that_hangs_delays_a_confirmation_by_five_seconds_at_most() {
 }
 
 #[test]
+fn a_node_that_has_joined_before_its_first_sync_still_ignores_pushes() {
+    let (mut net, id) = with_ignored_invalidation();
+    net.streams = false;
+    net.input(3, Input::LogsLoaded);
+    net.run_with_redis(&[1, 2, 3], 2 * SECOND);
+
+    let confirmation = |number| Registered {
+        info: member_info(number),
+        unchanged_for: Duration::ZERO,
+        was_renewed: true,
+        knows_me: true,
+    };
+    net.input(3, Input::Registered(net.now.boot, [1, 2].map(confirmation).into()));
+    assert!(net.node(3).gossip.joined());
+
+    net.run_with_redis(&[1, 2, 3], 2 * SECOND);
+    assert!(!net.node(3).applied.contains(&id));
+}
+
+#[test]
 fn a_new_node_confirms_at_once_if_the_members_have_lost_redis() {
     let mut net = Net::after_redis(2, 10);
     net.secs(4);
