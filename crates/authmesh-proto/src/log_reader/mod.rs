@@ -420,17 +420,21 @@ impl LogReader {
         };
         channel.phase = Phase::Suspect { due: now };
 
-        let followed_head = slice.head.filter(|head| channel.follows(head.epoch()));
+        // The read may have gone to another primary. So it counts only for the part of the log that this node follows.
+        let Some(head) = slice.head.filter(|head| channel.follows(head.epoch())) else {
+            return;
+        };
+        let is_reached = channel.watermark.is_some_and(|own| own.position.id >= position.id);
+
         let Some(anchor) = channel.anchor.as_mut().filter(|anchor| anchor.position == position) else {
             return;
         };
         if anchor.is_covered_by(&slice) {
-            channel.anchor = None;
-        } else if let Some(head) = followed_head {
-            match anchor.missing_since {
-                None => anchor.missing_since = Some(now),
-                Some(_) => self.on_lost_writes(now, id, Some(head.epoch())),
-            }
+            channel.anchor.take_if(|_| is_reached);
+        } else if anchor.missing_since.is_none() {
+            anchor.missing_since = Some(now);
+        } else {
+            self.on_lost_writes(now, id, Some(head.epoch()));
         }
     }
 

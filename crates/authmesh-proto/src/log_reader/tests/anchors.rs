@@ -127,3 +127,15 @@ fn a_node_passes_on_an_anchor_that_it_has_not_found_instead_of_its_watermark() {
     assert_eq!(joined().anchor(C), Some(position(5, 1)));
     assert_eq!(awaiting(foreign()).anchor(C), Some(foreign()));
 }
+
+#[test]
+fn an_anchor_that_a_read_finds_at_another_primary_is_still_awaited() {
+    let other_epoch = untrimmed_slice(head(2, 5), vec![entry(2, 3)]);
+    assert!(!is_settled_after(entry(2, 3).head.position, other_epoch));
+}
+
+#[test]
+fn an_anchor_ahead_of_the_watermark_is_awaited_although_a_read_has_found_it() {
+    let later_entries = untrimmed_slice(head(1, 6), vec![entry(1, 6)]);
+    assert!(!is_settled_after(position(6, 1), later_entries));
+}
