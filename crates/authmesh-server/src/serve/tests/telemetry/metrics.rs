@@ -234,8 +234,8 @@ fn reference_of_metrics_is_up_to_date() {
          Helm chart includes [a dashboard](../../helm/authmesh/VALUES.md#metrics). To build your own, start with \
          `authmesh_coherent`, `authmesh_blind_seconds`, `authmesh_requests_total`, \
          `authmesh_verify_answers_total`, `authmesh_verify_duration_seconds`, \
-         `authmesh_gossip_redis_proof_age_seconds` and `authmesh_keys_trusted_seconds`.\n\nIf a row lists \
-         no values for an attribute, the nearest row above that does so applies.\n\n| metric | type | \
+         `authmesh_gossip_redis_proof_age_seconds` and `authmesh_keys_trusted_seconds`.\n\nIf an attribute \
+         has no description, see the nearest row above that describes it.\n\n| metric | type | \
          attributes | meaning | when to investigate |\n| --- | --- | --- | --- | --- |\n",
     );
     // The texts name metrics as OpenTelemetry does. Readers search for the names in the first column.
