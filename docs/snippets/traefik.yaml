@@ -1,6 +1,6 @@
 # Protects a service behind the Traefik 3 ingress controller. Traefik calls authmesh to verify each request.
 # It assumes that the Helm chart is installed as the release `authmesh` in the namespace `auth`.
-# Add both middlewares, in this order, to every route of a service that trusts the X-Auth-* headers.
+# Add both middlewares, first and in this order, to every route of a service that trusts the X-Auth-* headers.
 # While authmesh is unreachable, clients get 500.
 apiVersion: traefik.io/v1alpha1
 kind: Middleware
@@ -57,6 +57,7 @@ spec:
       middlewares:
         - name: drop-descriptions
         - name: authmesh
+        # Add your own middlewares here. After stripPrefix or replacePath, authmesh would check another path than the client's.
       services:
         - name: orders
           port: 80
