@@ -105,10 +105,10 @@ func TestClusterSignsOutAllSessionsButOne(t *testing.T) {
 	other := issue(t, url.Values{"sub": {user}, "sid": {rand.Text()}})
 	f.expect(kept, nil)
 	f.expect(other, nil)
-	f.signOut(SignOutRequest{Subject: user, ExceptSession: session, Issuer: os.Getenv("ISSUER")})
+	f.signOut(SignOutRequest{Subject: user, ExceptSession: session, Issuer: os.Getenv("ISSUER"), TokensOnly: true})
 	f.expect(other, ErrRevoked)
 	f.expect(kept, nil)
-	f.signOut(SignOutRequest{Session: session, Issuer: os.Getenv("ISSUER")})
+	f.signOut(SignOutRequest{Session: session, Issuer: os.Getenv("ISSUER"), TokensOnly: true})
 	f.expect(kept, ErrRevoked)
 }
 

@@ -91,7 +91,8 @@ var defaultTiming = timing{
 	silence:   3 * time.Second,
 	shortCall: 3 * time.Second,
 	// A node may wait 10 s for its provider.
-	longCall:    12 * time.Second,
+	longCall: 12 * time.Second,
+	// A node may wait 16 s for the sign-out at the provider, and then for the next second.
 	signOut:     20 * time.Second,
 	firstRetry:  time.Second,
 	sweep:       10 * time.Second,

@@ -79,13 +79,13 @@ func ExampleMesh_SignOut() {
 	ctx, mesh := context.Background(), new(authmeshtest.Mesh)
 	token := mesh.Issue(map[string]any{"sub": "alice"})
 
-	receipt, err := mesh.SignOut(ctx, authmesh.SignOutRequest{Subject: "alice", Why: "password changed"})
+	_, err := mesh.SignOut(ctx, authmesh.SignOutRequest{Subject: "alice", Why: "password changed"})
 	if err != nil {
 		log.Fatal(err)
 	}
 	_, err = mesh.Verify(ctx, token)
-	fmt.Println(receipt.Succeeded, errors.Is(err, authmesh.ErrRevoked), authmesh.ReasonOf(err).HTTPStatus())
-	// Output: true true 401
+	fmt.Println(errors.Is(err, authmesh.ErrRevoked), authmesh.ReasonOf(err).HTTPStatus())
+	// Output: true 401
 }
 
 func ExampleMesh_Watch() {

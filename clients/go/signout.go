@@ -62,7 +62,7 @@ func (r SignOutRequest) Validate() error {
 type Receipt struct {
 	// State is "committed" if the revocation is durable, and reaches every coherent node.
 	State string `json:"state"`
-	// Succeeded says that the revocation is committed, and every configured step has succeeded. Check this field.
+	// Succeeded says that the revocation is committed, and every configured step has succeeded.
 	Succeeded bool `json:"succeeded"`
 	// Retryable says that the sign-out has not succeeded, and that repeating it can help.
 	Retryable bool `json:"retryable"`
@@ -118,8 +118,8 @@ func (r *receivedReceipt) UnmarshalJSON(data []byte) error {
 // SignOut revokes tokens in the whole cluster. When it returns, this mesh already rejects them and has cancelled their
 // watches. The nodes must list the service in server.followers_may_sign_out. Repeating a sign-out is safe.
 //
-// The error is nil only if the revocation is committed. With [ErrUnconfirmed], SignOut also returns the receipt.
-// Another step may have failed, so check [Receipt.Succeeded]. To sign out the caller, use [Mesh.SignOutUser] instead.
+// It returns a [*SignOutError] unless the revocation is committed and every configured step has succeeded, such as the
+// call to the identity provider. To sign out the caller, use [Mesh.SignOutUser] instead.
 //
 // If ctx ends first, the outcome is unknown. Use [context.WithoutCancel] to sign a client out even if it disconnects.
 func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, error) {
@@ -127,8 +127,8 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 		return Receipt{}, &SignOutError{Err: err}
 	}
 	receipt, err := m.sendSignOut(ctx, signOutPath, request, request.TokensOnly)
-	if shortfalls := receipt.shortfalls(); len(shortfalls) > 0 {
-		m.logger.log().Warn("authmesh: a sign-out is not complete", "effects", shortfalls)
+	if err == nil && !receipt.Complete {
+		m.logger.log().Warn("authmesh: a sign-out is not complete", "effects", receipt.shortfalls())
 	}
 	return receipt, err
 }
@@ -136,8 +136,7 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 // SignOutUser signs the user of these verified claims out of all sessions. The user of an API key is its owner, and no
 // key is revoked. The reason why is for the audit trail, and may be empty.
 //
-// It returns a [*SignOutError] unless the revocation is committed and every configured step has succeeded, such as the
-// call to the identity provider. In all other respects, it is like [Mesh.SignOut].
+// In all other respects, it is like [Mesh.SignOut].
 func (m *Mesh) SignOutUser(ctx context.Context, claims Claims, why string) (Receipt, error) {
 	return m.signOutCaller(ctx, identity.User, claims, SignOutOptions{Why: why})
 }
@@ -173,15 +172,10 @@ func (m *Mesh) signOutCaller(
 		}
 		receipt, err = m.sendSignOut(ctx, signOutPath, request, false)
 	}
-	if err == nil && !receipt.Succeeded {
-		cause := cmp.Or(receipt.Failure, strings.Join(receipt.shortfalls(), "; "), "see its receipt")
-		err = errorWithReceipt(errors.New(printable(cause)), receipt)
-		m.logger.log().Warn("authmesh: a sign-out has failed", "error", err)
-	}
 	return receipt, err
 }
 
-// sendSignOut calls a node and applies the revocations. It fails unless they are committed.
+// sendSignOut calls a node and applies the revocations. It fails unless the sign-out has succeeded.
 func (m *Mesh) sendSignOut(ctx context.Context, path string, request any, isTokensOnly bool) (Receipt, error) {
 	if m.isClosed.Load() {
 		return Receipt{}, errorWithoutReceipt(errMeshClosed)
@@ -210,10 +204,17 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any, isToke
 	if err := r.Receipt.err; err != nil {
 		return receipt, errorWithReceipt(fmt.Errorf("%w: the receipt is malformed: %w", ErrUnconfirmed, err), receipt)
 	}
-	if receipt.State != "committed" {
-		return receipt, errorWithReceipt(fmt.Errorf("%w: its state is %q", ErrUnconfirmed, receipt.State), receipt)
+	if receipt.Succeeded {
+		return receipt, nil
 	}
-	return receipt, nil
+	shortfalls := strings.Join(receipt.shortfalls(), "; ")
+	cause := errors.New(printable(cmp.Or(receipt.Failure, shortfalls, "see its receipt")))
+	if receipt.State != "committed" {
+		cause = fmt.Errorf("%w: its state is %q", ErrUnconfirmed, receipt.State)
+	}
+	err = errorWithReceipt(cause, receipt)
+	m.logger.log().Warn("authmesh: a sign-out has failed", "error", err)
+	return receipt, err
 }
 
 // A SignOutError is the error of every sign-out that fails. Get it with [errors.As].

@@ -54,7 +54,7 @@ func TestAReceiptSaysWhatIsMissing(t *testing.T) {
 	receipt, err := f.SignOut(t.Context(), SignOutRequest{Subject: "alice"})
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "true <nil> 0")
 
-	effects := []object{{"name": "provider", "status": "failed", "time": issuedAt}}
+	effects := []object{{"name": "clock", "status": "warning", "time": issuedAt}}
 	node.setSignOut(replyWith(object{"receipt": object{"state": "committed", "effects": effects, "missing": 1}}))
 	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "bob"})
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "false <nil> 1")
@@ -114,18 +114,24 @@ func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
 	expectEqual(t, "retryable", failure.Retryable, isRetryable)
 }
 
-func TestTheSignOutOfACallerAppliesItsMarksAndFailsUnlessItHasSucceeded(t *testing.T) {
+func TestASignOutAppliesItsMarksAndFailsUnlessItHasSucceeded(t *testing.T) {
 	node := newNode(t)
 	f := followNode(t, node)
-	for i, v := range readVectors[signOutVectors](t, "sign_outs").Receipts {
-		user := fmt.Sprint("user", i)
-		node.setSignOut(replyWith(object{"receipt": v.Receipt, "marks": revocationOf(user)["marks"]}))
-		receipt, err := f.SignOutUser(t.Context(), Claims{}, "")
-		expectEqual(t, fmt.Sprint(v.Receipt), [2]bool{receipt.Succeeded, err == nil}, [2]bool{v.Succeeded, v.Succeeded})
-		if !v.Succeeded {
-			expectFailure(t, err, true, v.Retryable)
+	for kind, signOut := range map[string]func() (Receipt, error){
+		"user": func() (Receipt, error) { return f.SignOutUser(t.Context(), Claims{}, "") },
+		"id":   func() (Receipt, error) { return f.SignOut(t.Context(), SignOutRequest{Subject: "alice"}) },
+	} {
+		for i, v := range readVectors[signOutVectors](t, "sign_outs").Receipts {
+			user := fmt.Sprint(kind, i)
+			node.setSignOut(replyWith(object{"receipt": v.Receipt, "marks": revocationOf(user)["marks"]}))
+			receipt, err := signOut()
+			got := [2]bool{receipt.Succeeded, err == nil}
+			expectEqual(t, fmt.Sprint(kind, v.Receipt), got, [2]bool{v.Succeeded, v.Succeeded})
+			if !v.Succeeded {
+				expectFailure(t, err, true, v.Retryable)
+			}
+			f.expect(user, ErrRevoked)
 		}
-		f.expect(user, ErrRevoked)
 	}
 }
 

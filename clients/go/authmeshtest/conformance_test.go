@@ -139,4 +139,5 @@ func (s suite) checkSignOuts() {
 	check(s.T, err)
 	s.expect(tablet, "revoked")
 	s.expect(bystander, "")
+	s.expect(s.issue(object{"user_id": "ann", "iat": in(0)}), "")
 }

@@ -14,22 +14,20 @@ const { inferOutcome, toEquivalentTarget } = require('./old-nodes.js');
 const TEMPORARY_FAILURES = ['no_response', 'undecided', 'provider_failed', 'busy'];
 
 /**
- * Signs out by ID or token. Fails only if the revocation is not committed.
+ * Signs out by ID or token.
  * @param {SignOut} target
  * @param {Nodes} nodes
  * @param {Reporter} reporter
  */
 async function signOut({ exceptSession, tokensOnly, ...target }, nodes, reporter) {
-  const receipt = toReceipt(await send(nodes, 'sign-out', { ...target, except_session: exceptSession }, tokensOnly));
+  const response = await send(nodes, 'sign-out', { ...target, except_session: exceptSession }, tokensOnly);
+  const receipt = requireSuccess(toReceipt(response), reporter);
   if (!receipt.complete) reporter.warn(`a sign-out is not complete: ${describeProblems(receipt.effects)}`);
-  if (receipt.state !== 'committed') {
-    throw new SignOutError(`the sign-out is ${receipt.state}, and could be lost: repeat it`, { receipt });
-  }
   return receipt;
 }
 
 /**
- * Signs out by claims. Fails unless every step has succeeded.
+ * Signs out by claims.
  * @param {CallerSignOut} request
  * @param {Nodes} nodes
  * @param {State} state
@@ -41,9 +39,16 @@ async function signOutCaller(request, nodes, state, reporter) {
   if ('failure' in response && response.failure === 'too_old') {
     response = await send(nodes, 'sign-out', toEquivalentTarget(request, state.table), tokensOnly);
   }
-  const receipt = toReceipt(response);
+  return requireSuccess(toReceipt(response), reporter);
+}
+
+/**
+ * @param {Receipt} receipt
+ * @param {Reporter} reporter
+ */
+function requireSuccess(receipt, reporter) {
   if (receipt.succeeded) return receipt;
-  const cause = receipt.failure || describeProblems(receipt.effects) || 'see its receipt';
+  const cause = receipt.failure || describeProblems(receipt.effects) || `its state is ${receipt.state}`;
   const message = `the sign-out failed: ${printable(cause)}`;
   reporter.warn(message);
   throw new SignOutError(message, { receipt });

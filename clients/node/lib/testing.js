@@ -208,10 +208,10 @@ class FakeMesh {
     const { subject, token } = parsed;
     this.signOuts.push({ ...parsed });
     if (token) this.revokeToken(token);
-    else this.#revokeUpToNow((claims) => this.#isTarget(claims, parsed));
+    else this.#revokeUpToNow((claims) => this.#isTarget(claims, parsed), Boolean(subject));
 
     // A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
-    if (this.#ownIssuer && subject) await sleep(1010 - (Date.now() % 1000));
+    if (subject) await sleep(1010 - (Date.now() % 1000));
     return {
       state: /** @type {const} */ ('committed'),
       succeeded: true,
@@ -360,11 +360,18 @@ class FakeMesh {
     this.#blindSince = null;
   }
 
-  /** @param {(claims: Claims) => boolean} matches */
-  #revokeUpToNow(matches) {
+  /**
+   * @param {(claims: Claims) => boolean} matches
+   * @param {boolean} [sparesLaterTokens] Whether a token without `iat` passes if `issue` creates it later.
+   */
+  #revokeUpToNow(matches, sparesLaterTokens = false) {
+    const earlierTokens = new Set(this.#issued.keys());
     const notBefore = Math.floor(Date.now() / 1000);
-    this.#revocations.push((_, claims) => {
-      const isNewer = typeof claims.iat === 'number' && Math.floor(claims.iat) > notBefore;
+    this.#revocations.push((token, claims) => {
+      const isNewer =
+        typeof claims.iat === 'number'
+          ? Math.floor(claims.iat) > notBefore
+          : sparesLaterTokens && this.#issued.has(token) && !earlierTokens.has(token);
       return !isNewer && matches(claims);
     });
     this.#reviewWatches();

@@ -13,12 +13,15 @@ const ALICE = { iss: ISSUER, sub: 'alice' };
 
 it('applies the marks, and fails unless the sign-out has succeeded', async (t) => {
   const { node, mesh, ask } = await setUp(t);
-  for (const [index, { receipt, succeeded, retryable }] of VECTORS.receipts.entries()) {
-    node.onCall = (call) => (call.body.token ? call.accept() : call.signOut([mark(`user${index}`)], receipt));
-    const result = await mesh.signOutUser(ALICE, { why: 'left' }).catch((error) => error);
-    const outcome = [!(result instanceof Error), (result.receipt ?? result).succeeded, result.retryable];
-    assert.deepEqual(outcome, [succeeded, succeeded, retryable], JSON.stringify(receipt));
-    assert.equal(await ask(`user${index}`), 'revoked');
+  const calls = { user: () => mesh.signOutUser(ALICE, { why: 'left' }), id: () => mesh.signOut({ subject: 'alice' }) };
+  for (const [kind, signOut] of Object.entries(calls)) {
+    for (const [index, { receipt, succeeded, retryable }] of VECTORS.receipts.entries()) {
+      node.onCall = (call) => (call.body.token ? call.accept() : call.signOut([mark(`${kind}${index}`)], receipt));
+      const result = await signOut().catch((error) => error);
+      const outcome = [!(result instanceof Error), (result.receipt ?? result).succeeded, result.retryable];
+      assert.deepEqual(outcome, [succeeded, succeeded, retryable], JSON.stringify({ kind, receipt }));
+      assert.equal(await ask(`${kind}${index}`), 'revoked');
+    }
   }
   assert.deepEqual(node.calls[0].body, { claims: ALICE, why: 'left' });
 });
@@ -67,6 +70,16 @@ it('has a fake that signs out callers', async () => {
   await assert.rejects(mesh.signOutUser(ALICE), { retryable: true });
   mesh.close();
   await assert.rejects(mesh.signOutUser(ALICE), { retryable: false });
+});
+
+it('has a fake that accepts a token that it issues after the sign-out of a user', async () => {
+  const mesh = new FakeMesh();
+  const issue = () => mesh.issue({ ...ALICE, iat: Math.floor(Date.now() / 1000) });
+  const old = issue();
+  await mesh.signOutUser(ALICE);
+  const tokens = [old, issue(), mesh.issue(ALICE)];
+  const verdicts = await Promise.all(tokens.map((token) => verdict(mesh.verify(token))));
+  assert.deepEqual(verdicts, ['revoked', 'accepted', 'accepted']);
 });
 
 it('sends tokensOnly only if it is set, and never drops it for an old node', async (t) => {

@@ -140,7 +140,7 @@ export interface Effect {
 /** The result of a sign-out. It also has the other fields of the admin API's receipt, under the same names. */
 export interface Receipt {
   state: 'committed' | 'unconfirmed';
-  /** Whether the revocation is committed, and every configured step has succeeded. This is the field to check. */
+  /** Whether the revocation is committed, and every configured step has succeeded. If not, the call rejects. */
   succeeded: boolean;
   /** Whether the sign-out has not succeeded, and repeating it can help. */
   retryable: boolean;
@@ -224,7 +224,7 @@ export class Mesh {
   signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
   /**
    * Revokes a token, or the tokens of an ID from elsewhere. This process rejects them as soon as the call has resolved.
-   * Rejects with `SignOutError` only if the revocation is not committed, so check the receipt's `succeeded`.
+   * Rejects with `SignOutError` unless the revocation is committed, and every configured step has succeeded.
    */
   signOut(target: SignOutTarget): Promise<Receipt>;
   /**

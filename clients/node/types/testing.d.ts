@@ -33,10 +33,7 @@ export interface FakeOptions {
   namedClaims?: Readonly<Record<string, string>>;
   /** The allowed clock skew for `exp`, `nbf` and `iat`, in milliseconds. Default: 30 s, as at a node. */
   leeway?: number;
-  /**
-   * Makes the fake accept the JWTs that your application signs, **without checking their signatures**. Like a node, it
-   * then returns from a user's sign-out only in the next second.
-   */
+  /** Makes the fake accept the JWTs that your application signs, **without checking their signatures**. */
   ownTokens?: OwnTokens;
 }
 
@@ -49,6 +46,7 @@ export class FakeMesh implements Mesh {
   ready(options?: ReadyOptions): Promise<boolean>;
   verify(token: string | null | undefined, options?: VerifyOptions): Promise<Readonly<Claims>>;
   verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
+  /** Like a node, the fake returns from a user's sign-out only in the next second. */
   signOutUser(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOutSession(claims: object, options?: SignOutOptions): Promise<Receipt>;
   signOut(target: SignOutTarget): Promise<Receipt>;

@@ -277,7 +277,7 @@ class Mesh(MeshProtocol):
     ) -> Receipt:
         """Revokes the tokens of a subject or a session, or one token. This process rejects them at once.
 
-        Check the receipt's `succeeded`. To sign out the caller of a request, use `sign_out_user` instead.
+        To sign out the caller of a request, use `sign_out_user` instead.
         An ID is a string, an integer or a `UUID`, and counts as its `str`.
 
         Args:
@@ -287,7 +287,7 @@ class Mesh(MeshProtocol):
             tokens_only: Does not call the provider, so its session can still get new tokens.
 
         Raises:
-            SignOutError: The revocation may not be durable. Repeating the call is safe.
+            SignOutError: The revocation is not committed, or a step such as the call to the provider has failed.
         """
         request = SignOutRequest.parse(subject, session, token, except_session, issuer, why, tokens_only)
         return self._client().sign_outs.submit(request).result()

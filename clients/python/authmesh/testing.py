@@ -192,7 +192,7 @@ class FakeMesh(_Base):
         return self._sign_out_caller(CallerSignOut.parse("user", claims, why, tokens_only))
 
     async def sign_out_user_async(self, claims: Claims, *, why: str | None = None, **options: bool) -> Receipt:
-        return await self._run_async(lambda: self.sign_out_user(claims, why=why, **options))
+        return await asyncio.to_thread(self.sign_out_user, claims, why=why, **options)
 
     def sign_out_session(self, claims: Claims, *, why: str | None = None, tokens_only: bool = False) -> Receipt:
         return self._sign_out_caller(CallerSignOut.parse("session", claims, why, tokens_only))
@@ -223,16 +223,13 @@ class FakeMesh(_Base):
             self.revoke_token(token)
         self.sign_outs.append(request.to_json())
 
-        if self._own_issuer and subject is not None:
+        if subject is not None:
             # A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
             time.sleep(1.01 - time.time() % 1)
         return Receipt("committed")
 
     async def sign_out_async(self, **arguments: Any) -> Receipt:
-        return await self._run_async(lambda: self.sign_out(**arguments))
-
-    async def _run_async(self, sign_out: Callable[[], Receipt]) -> Receipt:
-        return await asyncio.to_thread(sign_out) if self._own_issuer else sign_out()
+        return await asyncio.to_thread(self.sign_out, **arguments)
 
     watch = Mesh.watch
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import itertools
 import json
 import pickle
 import threading
@@ -35,10 +36,12 @@ class SignOutTest(NodeTestCase):
         mesh._state.table.apply = lambda _: False
         self.assertEqual(mesh.sign_out(subject="python-out-0", why="a test").state, "committed")
         asyncio.run(mesh.sign_out_async(token=f"Bearer {tokens[1][0]}"))
-        mesh.sign_out(subject="python-out-2", except_session=tokens[2][1]["sid"])
+        with self.assertRaisesRegex(SignOutError, "tokens_only"):
+            mesh.sign_out(subject="python-out-2", except_session=tokens[2][1]["sid"])
+        mesh.sign_out(subject="python-out-2", except_session=tokens[2][1]["sid"], tokens_only=True)
         results = [(judge(mesh, token, claims), outcome(mesh, token)) for token, claims in tokens]
         self.assertEqual(results, [("revoked",) * 2] * 2 + [("accepted",) * 2])
-        mesh.sign_out(session=tokens[2][1]["sid"])
+        mesh.sign_out(session=tokens[2][1]["sid"], tokens_only=True)
         self.assertEqual((outcome(mesh, tokens[2][0]), watch.wait(60)), ("revoked", "revoked"))
 
     def test_an_effect_keeps_its_time(self):
@@ -53,13 +56,13 @@ class SignOutTest(NodeTestCase):
         mesh.sign_out(subject="python-unloaded")
         self.assertEqual(judge(mesh, *token), "revoked")
 
-    def test_an_incomplete_sign_out_is_logged_and_an_unconfirmed_one_raises(self):
+    def test_a_warning_is_logged_and_an_unconfirmed_sign_out_raises(self):
         node, mesh = self.scripted()
         self.assertTrue(mesh.sign_out(subject="alice").complete)
-        node.receipt["effects"] = [{"name": "provider", "status": "failed", "text": "it is down"}]
+        node.receipt["effects"] = [{"name": "clock", "status": "warning", "text": "it differs"}]
         with self.assertLogs("authmesh") as log:
             self.assertFalse(mesh.sign_out(subject="alice").complete)
-        self.assertIn("provider: it is down", "".join(log.output))
+        self.assertIn("clock: it differs", "".join(log.output))
         node.receipt["state"] = "unconfirmed"
         with self.assertRaises(SignOutError) as caught:
             mesh.sign_out(subject="bob")
@@ -98,15 +101,20 @@ class CallerTest(NodeTestCase):
 
     def test_the_marks_apply_and_the_call_fails_unless_the_sign_out_has_succeeded(self):
         node, mesh = self.scripted()
-        for index, vector in enumerate(VECTORS["receipts"]):
+        calls = [
+            (lambda: mesh.sign_out_user(MappingProxyType(ALICE), why="left"), {"claims": ALICE}),
+            (lambda: mesh.sign_out(subject="alice", why="left"), {"subject": "alice"}),
+            (lambda: asyncio.run(mesh.sign_out_async(session="phone", why="left")), {"session": "phone"}),
+        ]
+        for index, (vector, (call, target)) in enumerate(itertools.product(VECTORS["receipts"], calls)):
             response = {"receipt": vector["receipt"], "marks": [mark(f"user{index}")], "key": KEY}
             node.sign_out = mock.Mock(return_value=(200, response))
             if vector["succeeded"]:
-                self.assertTrue(mesh.sign_out_user(MappingProxyType(ALICE), why="left").succeeded, vector)
+                self.assertTrue(call().succeeded, vector)
             else:
-                error = self.failure(mesh.sign_out_user, ALICE, why="left")
+                error = self.failure(call)
                 self.assertEqual((error.receipt.succeeded, error.retryable), (False, vector["retryable"]), vector)
-            node.sign_out.assert_called_with({"claims": ALICE, "why": "left"})
+            node.sign_out.assert_called_with({**target, "why": "left"})
             self.assertEqual(outcome(mesh, f"user{index}"), "revoked")
 
     def test_tokens_only_is_sent_only_if_it_is_set_and_is_never_dropped(self):
@@ -160,6 +168,13 @@ class CallerTest(NodeTestCase):
         mesh.sign_out(subject="alice")
         self.assertEqual(outcome(mesh, tokens[2]), "accepted")
         self.assertEqual(mesh.sign_outs[1], {"subject": "alice", "issuer": ALICE["iss"], "why": "left"})
+
+    def test_the_fake_accepts_a_token_that_it_issues_after_the_sign_out_of_a_user(self):
+        mesh = FakeMesh()
+        for sign_out in (lambda: mesh.sign_out_user(ALICE), lambda: asyncio.run(mesh.sign_out_async(subject="alice"))):
+            old = mesh.issue(**ALICE)
+            sign_out()
+            self.assertEqual([outcome(mesh, old), outcome(mesh, mesh.issue(**ALICE))], ["revoked", "accepted"])
 
     def test_a_failed_sign_out_of_the_fake_is_retryable_until_it_is_closed(self):
         mesh = FakeMesh()

@@ -16,7 +16,7 @@ const FAST_NODE_TIMEOUT = 50;
 const SLOW_NODE_TIMEOUT = 10_000;
 const FAST_TIMEOUT = 3000;
 const SLOW_TIMEOUT = 12_000;
-/** A node may wait 16 s for the sign-out at the provider. */
+/** A node may wait 16 s for the provider, and then for the next second. */
 const SIGN_OUT_TIMEOUT = 20_000;
 const PROBE_INTERVAL = 1000;
 const MAX_RUNNING = 16;

@@ -25,7 +25,7 @@ from .decision import Outcome
 from .nodes import Nodes
 from .old_nodes import infer_outcome, to_equivalent_target
 
-#: For each node, in seconds. A node may wait 16 s for the sign-out at the provider.
+#: For each node, in seconds. A node may wait 16 s for the provider, and then for the next second.
 _TIMEOUT = 20.0
 _MAX_CONNECTIONS = 32
 _MAX_WAITING_CALLS = 10_000
@@ -63,7 +63,7 @@ class Receipt:
 
     @property
     def succeeded(self) -> bool:
-        """Whether the revocation is committed, and every configured step has succeeded. This is the field to check."""
+        """Whether the revocation is committed, and every configured step has succeeded. If not, the call raises."""
         return self._outcome().get("succeeded") is True
 
     @property
@@ -154,28 +154,27 @@ class SignOutSender:
         self._pool.close()
 
     def _send(self, request: SignOutRequest | CallerSignOut) -> Receipt:
-        return self._send_claims(request) if isinstance(request, CallerSignOut) else self._send_target(request)
+        if isinstance(request, CallerSignOut):
+            receipt = self._require_receipt(self._post_claims(request))
+        else:
+            receipt = self._require_receipt(self._post("/sign-out", request.to_json()))
 
-    def _send_claims(self, request: CallerSignOut) -> Receipt:
-        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, **request.options})
-        if isinstance(result, Failure) and result.outcome is Outcome.TOO_OLD:
-            target = to_equivalent_target(request, self._state.table)
-            result = target if isinstance(target, Failure) else self._post("/sign-out", target)
-        receipt = self._require_receipt(result)
+        problems = "; ".join(_problems(receipt))
         if not receipt.succeeded:
-            cause = receipt.fields.get("failure") or "; ".join(_problems(receipt)) or "see its receipt"
+            cause = receipt.fields.get("failure") or problems or f"its state is {receipt.state}"
             message = f"the sign-out has failed: {printable(cause)}"
             _logger.warning("%s", message)
             raise SignOutError(message, receipt)
+        if problems and isinstance(request, SignOutRequest):
+            _logger.warning("a sign-out is incomplete: %s", problems)
         return receipt
 
-    def _send_target(self, request: SignOutRequest) -> Receipt:
-        receipt = self._require_receipt(self._post("/sign-out", request.to_json()))
-        if problems := _problems(receipt):
-            _logger.warning("a sign-out is incomplete: %s", "; ".join(problems))
-        if receipt.state != "committed":
-            raise SignOutError(f"the sign-out is {printable(receipt.state)}, and may not reach every node", receipt)
-        return receipt
+    def _post_claims(self, request: CallerSignOut) -> Receipt | Failure:
+        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, **request.options})
+        if isinstance(result, Failure) and result.outcome is Outcome.TOO_OLD:
+            target = to_equivalent_target(request, self._state.table)
+            return target if isinstance(target, Failure) else self._post("/sign-out", target)
+        return result
 
     def _post(self, path: str, body: Mapping[str, Any]) -> Receipt | Failure:
         call = _SignOutCall(self._nodes, self._state, path, body, self._apply)
