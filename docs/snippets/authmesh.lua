@@ -32,7 +32,7 @@ core.register_action("authmesh", { "http-req" }, function(txn)
     local question = {
         ["x-forwarded-proto"] = { (tls == true or tls == 1) and "https" or "http" },
         ["x-forwarded-method"] = { txn.sf:method() },
-        ["x-forwarded-uri"] = { txn.sf:pathq() },
+        ["x-forwarded-uri"] = { txn:get_var("txn.authmesh_uri") },
         ["x-forwarded-host"] = { all(request["host"])[1] or "" },
         -- Used only in the authmesh log.
         ["x-forwarded-for"] = { txn.sf:src() },
