@@ -8,6 +8,8 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/url"
+	"regexp"
 	"strings"
 	"time"
 )
@@ -79,10 +81,15 @@ func verify(r *http.Request) (int, http.Header, error) {
 	}
 	copyHeaders(request.Header, r.Header, inputHeaders...)
 	copyHeaders(request.Header, r.Header, methodOverrides...)
-	// A client may send a whole URL in the request line.
+	// Routes name the path that the client requested. http.StripPrefix changes r.URL, but not r.RequestURI.
 	uri := r.RequestURI
 	if !strings.HasPrefix(uri, "/") {
-		uri = r.URL.RequestURI()
+		// A client may send a whole URL in the request line.
+		target, err := url.Parse(uri)
+		if err != nil || uri == "" {
+			target = r.URL
+		}
+		uri = target.RequestURI()
 	}
 	// If a load balancer terminates TLS for this service, always use "https".
 	scheme := "http"
@@ -117,11 +124,11 @@ func removeUntrustedHeaders(headers http.Header) {
 	}
 }
 
-var separators = strings.NewReplacer("_", "-", ".", "-")
+var punctuation = regexp.MustCompile("[^a-z0-9-]")
 
 // normalize maps X-Auth_Subject and x.auth.subject to one name, as many frameworks do.
 func normalize(name string) string {
-	return separators.Replace(strings.ToLower(name))
+	return punctuation.ReplaceAllLiteralString(strings.ToLower(name), "-")
 }
 
 func copyHeaders(to, from http.Header, names ...string) {
