@@ -20,6 +20,7 @@ spec:
             backendRef:
               name: authmesh
               port: 8400
+        # Add URLRewrite and your other filters here, so that authmesh checks the path that the client requested.
       backendRefs:
         - name: orders
           port: 80

@@ -18,13 +18,13 @@ use serde_json::{Value, json};
 use super::cases::rendered;
 
 /// Returns the first object of this kind in a snippet.
-fn snippet(file: &str, kind: &str) -> &'static Value {
+pub(crate) fn snippet(file: &str, kind: &str) -> &'static Value {
     let found = rendered().manifests[file].iter().find(|object| object["kind"] == kind);
     found.unwrap_or_else(|| panic!("{file} has no {kind}"))
 }
 
 /// Returns the extension provider in the snippet's comment, which is a part of Istio's own configuration.
-fn istio_provider() -> Value {
+pub(crate) fn istio_provider() -> Value {
     let provider = json!({"timeout": "10s", "failOpen": false, "statusOnError": "503"});
     let text = repository::read("docs/snippets/istio.yaml");
     for (name, value) in provider.as_object().unwrap() {

@@ -159,7 +159,7 @@ async fn nginx_keeps_connections_and_passes_only_websockets() {
 /// The manual shows two services that include the published files.
 #[tokio::test(flavor = "multi_thread")]
 async fn services_share_the_configuration_of_nginx() {
-    let servers = block("docs/proxies/nginx.md", "include authmesh-location.conf").text;
+    let servers = block("docs/proxies/nginx.md", "include authmesh-server.conf").text;
     let shown = ["listen 443 ssl", "http://orders", "http://invoices"];
     let ours = ["listen ${LISTEN}", "http://service", "http://service"];
     let servers = shown.iter().zip(ours).fold(servers, |text, (shown, ours)| {

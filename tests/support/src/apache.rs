@@ -45,6 +45,18 @@ impl Apache {
 
     /// Starts Apache in front of `upstream`. Apache introspects tokens at `authmesh`, as the OAuth client `client`.
     pub async fn start(authmesh: SocketAddr, upstream: SocketAddr, client: &str, secret: &str) -> Self {
+        Self::start_edited(authmesh, upstream, client, secret, &[]).await
+    }
+
+    /// Like [`start`](Self::start). Each edit is a string in Apache's configuration, and its replacement.
+    pub async fn start_edited(
+        authmesh: SocketAddr,
+        upstream: SocketAddr,
+        client: &str,
+        secret: &str,
+        edits: &[(&str, &str)],
+    ) -> Self {
+        let edited = |text: String| edits.iter().fold(text, |text, (old, new)| text.replace(old, new));
         tools::require("apache2");
         tools::require("faketime");
         if !fs::exists(format!("{MODULES_DIR}/mod_auth_openidc.so")).unwrap_or(false) {
@@ -60,7 +72,7 @@ impl Apache {
             fs::copy(authority.certificate(), folder.join("authority.pem")).expect("authority.pem");
             fs::write(
                 folder.join("snippet.conf"),
-                repository::read("docs/snippets/apache.conf"),
+                edited(repository::read("docs/snippets/apache.conf")),
             )
             .expect("snippet.conf");
             let modules = [
@@ -73,7 +85,7 @@ impl Apache {
                 "auth_openidc",
             ];
             let load = modules.map(|name| format!("LoadModule {name}_module {MODULES_DIR}/mod_{name}.so\n"));
-            fs::write(folder.join("apache.conf"), load.concat() + BASE_CONFIG).expect("apache.conf");
+            fs::write(folder.join("apache.conf"), edited(load.concat() + BASE_CONFIG)).expect("apache.conf");
             let mut apache = command("apache2");
             apache
                 .arg("-f")

@@ -20,15 +20,18 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 const CADDY_GLOBAL_OPTIONS: &str = "\n{\n\tadmin off\n\tauto_https off\n";
 
 /// Converts the manifests in `snippet.yaml` for Traefik's file provider, as the manual says. The argument is the
-/// service's URL.
+/// service's address.
 const TRAEFIK_CONVERTER: &str = r#"
 import json, sys, yaml
 *middlewares, ingress = yaml.safe_load_all(open("snippet.yaml"))
-names = [middleware["name"] for middleware in ingress["spec"]["routes"][0]["middlewares"]]
+route = ingress["spec"]["routes"][0]
+names = [middleware["name"] for middleware in route["middlewares"]]
+rule = route["match"].replace("Host(`api.example.com`)", "PathPrefix(`/`)")
+url = route["services"][0].get("scheme", "http") + "://" + sys.argv[1]
 config = {
     "middlewares": {middleware["metadata"]["name"]: middleware["spec"] for middleware in middlewares},
-    "routers": {"service": {"rule": "PathPrefix(`/`)", "middlewares": names, "service": "service"}},
-    "services": {"service": {"loadBalancer": {"servers": [{"url": sys.argv[1]}]}}},
+    "routers": {"service": {"rule": rule, "middlewares": names, "service": "service"}},
+    "services": {"service": {"loadBalancer": {"servers": [{"url": url}]}}},
 }
 json.dump({"http": config}, open("dynamic.yaml", "w"))
 "#;
@@ -121,8 +124,14 @@ impl Gateway {
             }
             if kind == Kind::Traefik {
                 let mut convert = Command::new(tools::python());
-                convert.args(["-c", TRAEFIK_CONVERTER, &format!("http://{upstream}")]);
+                convert.args(["-c", TRAEFIK_CONVERTER, &upstream.to_string()]);
                 process::run(convert.current_dir(scratch.path()));
+            }
+            if kind == Kind::Go {
+                // Only the standard library is needed, so nothing is downloaded.
+                let mut build = tools::go();
+                build.args(["build", "-o", "service", "main.go", "middleware.go"]);
+                process::run(build.current_dir(scratch.path()).env("GOPROXY", "off"));
             }
             command
         })
@@ -140,8 +149,20 @@ impl Gateway {
 
     /// Starts Envoy with another gateway's settings in front of `upstream`. It checks every request with `authmesh`.
     pub async fn envoy_with(setup: &Setup, authmesh: SocketAddr, upstream: SocketAddr) -> Self {
+        Self::envoy_edited(setup, authmesh, upstream, |_| {}).await
+    }
+
+    /// Like [`envoy_with`](Self::envoy_with), after `edit` has changed Envoy's whole configuration.
+    pub async fn envoy_edited(
+        setup: &Setup,
+        authmesh: SocketAddr,
+        upstream: SocketAddr,
+        edit: impl Fn(&mut Value),
+    ) -> Self {
         Self::run("Envoy", |scratch, port| {
-            envoy_command(scratch, &setup.config(port.address(), authmesh, upstream).to_string())
+            let mut config = setup.config(port.address(), authmesh, upstream);
+            edit(&mut config);
+            envoy_command(scratch, &config.to_string())
         })
         .await
     }
@@ -281,13 +302,6 @@ fn go(scratch: &TempDir, port: &Port, authmesh: SocketAddr, upstream: SocketAddr
     let middleware = repository::read("docs/snippets/middleware.go").replace("func main()", "func example()");
     fs::write(folder.join("middleware.go"), middleware).expect("middleware.go");
     fs::write(folder.join("main.go"), GO_MAIN).expect("main.go");
-    let mut build = tools::go();
-    // Only the standard library is needed, so nothing is downloaded.
-    build
-        .args(["build", "-o", "service", "main.go", "middleware.go"])
-        .current_dir(folder)
-        .env("GOPROXY", "off");
-    process::run(&mut build);
     let mut service = command(folder.join("service"));
     service
         .env("LISTEN", port.address().to_string())
