@@ -14,6 +14,9 @@ import (
 
 const defaultLeeway = 30 * time.Second
 
+// maxIDBytes is the length of the longest ID that a node revokes.
+const maxIDBytes = 1024
+
 // idNames has the named claims that take the place of a standard ID.
 var idNames = map[string]string{"sub": "subject", "sid": "session", "client_id": "client"}
 
@@ -75,6 +78,14 @@ func (t *issuedToken) hasMalformedNamedID() bool {
 		}
 	}
 	return false
+}
+
+func (t *issuedToken) hasOverlongID() bool {
+	ids := []any{t.claims.Get("jti")}
+	for claim, name := range idNames {
+		ids = append(ids, t.claims.Get(claim), t.named[name])
+	}
+	return slices.ContainsFunc(ids, func(id any) bool { return len(identity.ID(id)) > maxIDBytes })
 }
 
 // hasID reports whether the ID is in this standard claim, or in the named claim that takes its place.

@@ -3,6 +3,7 @@ package authmeshtest_test
 import (
 	"encoding/json"
 	"os"
+	"strings"
 	"testing"
 
 	"authmesh.invalid/authmesh"
@@ -50,4 +51,13 @@ func TestOnlyUnboundTokensThatCanBeRevokedAreAccepted(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect(t, mesh, numeric, authmesh.ErrRevoked)
+}
+
+func TestAnIDThatIsTooLongToRevokeIsRejected(t *testing.T) {
+	mesh := &authmeshtest.Mesh{NamedClaims: map[string]string{"subject": "/uid"}}
+	longest := strings.Repeat("é", 512)
+	for _, claim := range []string{"sub", "sid", "jti", "client_id", "azp", "uid"} {
+		expect(t, mesh, mesh.Issue(map[string]any{"sub": "alice", claim: longest}), nil)
+		expect(t, mesh, mesh.Issue(map[string]any{"sub": "alice", claim: longest + "x"}), authmesh.ErrInvalid)
+	}
 }

@@ -151,6 +151,8 @@ func (t *issuedToken) validate() error {
 		return invalid("not_yet_valid")
 	case t.hasMalformedNamedID():
 		return invalid("wrong_claim")
+	case t.hasOverlongID():
+		return invalid("invalid_claim")
 	case t.isRevoked:
 		return authmesh.ErrRevoked
 	}

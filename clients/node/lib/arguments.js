@@ -6,7 +6,7 @@ const { parseClaims } = require('./claims.js');
 const { SignOutError, invalidArgument } = require('./errors.js');
 const { parseRequirements } = require('./required-claims.js');
 const { parseScopes } = require('./scopes.js');
-const { hasRevocableIds, toId } = require('./stream/names.js');
+const { hasExactIds, toId } = require('./stream/names.js');
 
 /** @import { Claims, SignOut, SignOutOptions, SignOutTarget, VerifyOptions, WatchOptions } from '../types/index.js' */
 /** @import { CallerSignOut } from './caller.js' */
@@ -192,7 +192,7 @@ function parseCallerSignOut(kind, claims, options) {
   rejectUnknownOptions(options, ['why', 'tokensOnly']);
   const { why } = options;
   if (why !== undefined && typeof why !== 'string') throw invalidArgument('why must be a string');
-  if (!hasRevocableIds(parseClaims(claims))) {
+  if (!hasExactIds(parseClaims(claims))) {
     throw new SignOutError('an ID in the claims is neither a string nor a safe integer');
   }
   const json = JSON.stringify(claims, (_, value) => (typeof value === 'bigint' ? String(value) : value));

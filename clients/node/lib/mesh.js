@@ -46,7 +46,8 @@ const START_TIMEOUT = 10_000;
 const POLL_INTERVAL = 5;
 const SWEEP_INTERVAL = 10_000;
 const DEFAULT_CACHE_SIZE = 10_000;
-const NOT_REVOCABLE = 'it is not a JWT with an issuer, or one of its IDs is neither a string nor a safe integer';
+const NOT_REVOCABLE =
+  'it is not a JWT with an issuer, or an ID is neither a string of up to 1,024 bytes nor a safe integer';
 
 /** @type {Logger} */
 const PROCESS_WARNINGS = {

@@ -298,7 +298,7 @@ class FakeMesh {
     if (this.#isClosed) throw new Refused('closed');
     let payload = /** @type {Claims} */ (claims);
     if (this.#ownIssuer && !this.#issued.has(jwt)) payload = this.#ownIssuer.match(payload);
-    if (!hasRevocableIds(payload)) throw new Refused('invalid');
+    if (!hasRevocableIds(payload, this.#names.read(payload))) throw new Refused('invalid');
     if (this.#isRevoked(jwt, payload)) throw new Refused('revoked');
     if (isPostdated(payload)) throw new Refused('invalid', { detail: POSTDATED });
     if (this.#blindSince && Date.now() - this.#blindSince.getTime() >= maxBlindTime) throw new Refused('blind');

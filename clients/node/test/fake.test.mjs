@@ -62,3 +62,12 @@ it('counts rejections as the other packages do', async () => {
     assert.deepEqual(mesh.status().rejections, counted_as ? { [counted_as]: 1 } : {});
   }
 });
+
+it('rejects an ID that is too long to revoke', async () => {
+  const mesh = new FakeMesh({ namedClaims: { subject: '/uid' } });
+  const longest = 'é'.repeat(512);
+  for (const claim of ['sub', 'sid', 'jti', 'client_id', 'azp', 'uid']) {
+    const ask = (id) => verdict(mesh.verify(mesh.issue({ sub: 'alice', [claim]: id })));
+    assert.deepEqual([await ask(longest), await ask(`${longest}x`)], ['accepted', 'invalid'], claim);
+  }
+});

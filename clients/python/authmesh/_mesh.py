@@ -42,7 +42,7 @@ _CATCH_UP_MAX_OUTAGE = 0.5
 #: Unlike a lock or an event, polling works across forks, event loops and gevent's monkey patches.
 _POLL_INTERVAL = 0.005
 _DEFAULT_CACHE_SIZE = 10_000
-_NOT_REVOCABLE = "it is not a JWT with an issuer, or one of its IDs is neither a string nor an integer"
+_NOT_REVOCABLE = "it is not a JWT with an issuer, or an ID is neither a string of up to 1,024 bytes nor an integer"
 
 
 def follow(

@@ -268,7 +268,7 @@ class FakeMesh(_Base):
                 if problem := own.rule.find_problem(claims):
                     raise Refused(Reason.INVALID, problem)
                 claims = {**claims, "sub": resolve_pointer(claims, own.rule.user_pointer)}
-        if not has_revocable_ids(claims):
+        if not has_revocable_ids(claims, self._pointers):
             raise Refused(Reason.INVALID)
         if self._is_revoked(jwt, claims):
             raise Refused(Reason.REVOKED)

@@ -246,6 +246,12 @@ class VerdictTest(NodeTestCase):
         node.respond = lambda request: node.accept(request, names=[])
         self.assertEqual((outcome(mesh, "alice"), judge(FakeMesh(), "a", {"sub": 1.5})), ("unavailable", "invalid"))
 
+    def test_the_fake_rejects_an_id_that_is_too_long_to_revoke(self):
+        mesh, longest = FakeMesh(named_claims={"subject": "/uid"}), "é" * 512
+        for claim in ("sub", "sid", "jti", "client_id", "azp", "uid"):
+            results = [judge(mesh, "a", {"sub": "alice", claim: value}) for value in (longest, longest + "x")]
+            self.assertEqual(results, ["accepted", "invalid"], claim)
+
 
 class OptionTest(NodeTestCase):
     def test_required_claims_agree_with_the_vectors(self):

@@ -17,6 +17,8 @@ const { createHash, createHmac } = require('../builtins.js').crypto;
 
 const Kind = { TOKEN: 1, JWT_ID: 2, SESSION: 3, SUBJECT: 4, CLIENT: 5, KEY: 6, ISSUER: 7, CLAIM: 10 };
 const NAME_BYTES = 16;
+/** The longest ID that a node revokes. */
+const MAX_ID_BYTES = 1024;
 
 /**
  * @param {Buffer} key The HMAC key from which the cluster derives scope names.
@@ -46,6 +48,7 @@ function scopeNames(key, rule, pointers, token, verified) {
   ];
   // A service may have replaced a claim. Operators revoke the payload's value, and the service may revoke its own.
   for (const [kind, value] of [...ids, ...idsOf(rule, payload)]) {
+    if (isTooLong(value)) return undefined;
     const id = toId(value);
     if (id !== undefined && !scopes.some((scope) => scope[0] === kind && scope[1] === id)) scopes.push([kind, id]);
   }
@@ -156,9 +159,23 @@ function isIdOrMissing(value) {
   return value === undefined || value === null || toId(value) !== undefined;
 }
 
+/** @param {unknown} value */
+function isTooLong(value) {
+  return Buffer.byteLength(toId(value) ?? '') > MAX_ID_BYTES;
+}
+
 /** @param {Claims} claims */
-function hasRevocableIds(claims) {
+function hasExactIds(claims) {
   return standardIds(claims).every(([, value]) => isIdOrMissing(value));
+}
+
+/**
+ * @param {Claims} claims
+ * @param {Record<string, unknown>} named The values of the issuer's named claims.
+ */
+function hasRevocableIds(claims, { subject, session, client } = {}) {
+  const ids = standardIds(claims).map(([, value]) => value);
+  return hasExactIds(claims) && ![...ids, subject, session, client].some(isTooLong);
 }
 
 /**
@@ -235,6 +252,7 @@ module.exports = {
   claimValues,
   fillMissing,
   findProblem,
+  hasExactIds,
   hasRevocableIds,
   parseJwtPart,
   readOwnId,

@@ -13,6 +13,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 _NAME_BYTES = 16
+#: The longest ID that a node revokes.
+_MAX_ID_BYTES = 1024
 
 
 class Kind(enum.IntEnum):
@@ -79,6 +81,8 @@ def scope_names(
 
     # A service may have replaced a claim. Operators revoke the payload's value, and the service may revoke its own.
     ids += _ids(rule, payload)
+    if any(_is_too_long(value) for _, value in ids):
+        return None
     scopes: set[tuple[int, str | bytes]] = {(kind, text) for kind, value in ids if (text := to_id(value)) is not None}
     scopes |= {(Kind.TOKEN, hashlib.sha256(_encode(signed_part)).digest()), (Kind.ISSUER, "")}
     for pointer in pointers:
@@ -121,8 +125,16 @@ def to_id(value: object) -> str | None:
     return value if isinstance(value, str) else None
 
 
-def has_revocable_ids(claims: Mapping[str, Any]) -> bool:
-    return all(value is None or to_id(value) is not None for _, value in _standard_ids(claims))
+def has_revocable_ids(claims: Mapping[str, Any], named_claims: Mapping[str, str] | None = None) -> bool:
+    """`named_claims` maps names to JSON pointers."""
+    ids = [value for _, value in _standard_ids(claims) if value is not None]
+    pointers = [pointer for name, pointer in (named_claims or {}).items() if name in ("subject", "session", "client")]
+    named_ids = [resolve_pointer(claims, pointer) for pointer in pointers]
+    return all(to_id(value) is not None for value in ids) and not any(map(_is_too_long, ids + named_ids))
+
+
+def _is_too_long(value: object) -> bool:
+    return len(_encode(to_id(value) or "")) > _MAX_ID_BYTES
 
 
 def claim_values(claim: object) -> list[str]:
