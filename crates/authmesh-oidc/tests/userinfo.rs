@@ -189,6 +189,53 @@ async fn an_ambiguous_denial_counts_once_the_endpoint_has_confirmed_another_toke
     }
 }
 
+/// An application's "who am I" endpoint, which sends no error code.
+#[tokio::test]
+async fn a_plain_401_counts_once_a_token_with_the_same_scopes_and_client_is_confirmed() {
+    let token = |user: &str, client: &str, scope: Option<&str>| {
+        signed_token(&serde_json::json!({ "sub": user, "client_id": client, "scope": scope }))
+    };
+    for (confirmed_scope, denied, expected) in [
+        (None, token("ann", "web", None), "inactive"),
+        (Some("read write"), token("ann", "web", Some("write read")), "inactive"),
+        (None, token("ann", "cli", None), "failure"),
+        (Some("read"), token("ann", "web", None), "failure"),
+        (Some("read write"), token("ann", "web", Some("read")), "unsupported"),
+        // The client's own token has no user for the endpoint to describe.
+        (None, token("web", "web", None), "failure"),
+    ] {
+        let confirmed = token("ben", "web", confirmed_scope);
+        let header = format!("Bearer {confirmed}");
+        let provider = MockProvider::scripted(move |request| match request.header("authorization") {
+            Some(value) if value == header => json(r#"{"sub":"ben"}"#),
+            _ => status("401 Unauthorized", ""),
+        })
+        .await;
+        let source = source(&provider);
+        assert_eq!(describe(source.recheck(&confirmed).await), "active");
+        assert_ne!(describe(source.recheck(&denied).await), "inactive");
+        assert_eq!(describe(source.recheck(&confirmed).await), "active");
+        assert_eq!(describe(source.recheck(&denied).await), expected, "{denied}");
+    }
+}
+
+#[tokio::test]
+async fn an_endpoint_that_denies_every_token_signs_nobody_out() {
+    for successes in [0, 1] {
+        let calls = AtomicUsize::new(0);
+        let provider = MockProvider::scripted(move |_| match calls.fetch_add(1, Ordering::SeqCst) < successes {
+            true => json(r#"{"sub":"ann"}"#),
+            false => status("401 Unauthorized", ""),
+        })
+        .await;
+        let source = source(&provider);
+        for user in ["ann", "ben", "cy"].repeat(3) {
+            let token = signed_token(&serde_json::json!({ "sub": user, "client_id": "web" }));
+            assert_ne!(describe(source.recheck(&token).await), "inactive");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_failure_names_the_status_and_the_time_to_wait() {
     let blocked = fetch_userinfo(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;

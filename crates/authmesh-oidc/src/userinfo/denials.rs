@@ -4,8 +4,10 @@
 //! If a token that used to work is newly denied, an outage may have begun, so another confirmation is needed.
 
 use std::collections::{HashMap, HashSet};
-use std::hash::BuildHasher as _;
+use std::hash::{BuildHasher as _, Hash};
 use std::time::{Duration, Instant};
+
+use super::grant::Grant;
 
 const MAX_TOKENS: usize = 100_000;
 /// After this time, a denial no longer counts as evidence.
@@ -25,17 +27,24 @@ pub(super) struct Denials {
     /// For each token, the times of its first and its latest denial.
     denied: HashMap<u64, (Instant, Instant)>,
     confirmed: HashSet<u64>,
+    confirmed_grants: HashSet<u64>,
     /// When the latest confirming call began.
     last_confirmation: Option<Instant>,
 }
 
 impl Denials {
-    fn hash(&self, token: &str) -> u64 {
-        self.denied.hasher().hash_one(token)
+    fn hash(&self, value: impl Hash) -> u64 {
+        self.denied.hasher().hash_one(value)
     }
 
-    pub(super) fn was_confirmed(&self, token: &str) -> bool {
-        self.confirmed.contains(&self.hash(token))
+    /// Whether the endpoint has confirmed any token with this grant.
+    pub(super) fn was_confirmed(&self, grant: &Grant) -> bool {
+        self.confirmed_grants.contains(&self.hash(grant))
+    }
+
+    pub(super) fn record_confirmed_grant(&mut self, grant: &Grant) {
+        let hash = self.hash(grant);
+        insert_bounded(&mut self.confirmed_grants, hash);
     }
 
     pub(super) fn record_confirmation(&mut self, token: &str, sent_at: Instant) {
@@ -44,10 +53,7 @@ impl Denials {
         if self.denied.contains_key(&hash) {
             self.denied.clear();
         }
-        if self.confirmed.len() >= MAX_TOKENS {
-            self.confirmed.clear();
-        }
-        self.confirmed.insert(hash);
+        insert_bounded(&mut self.confirmed, hash);
         self.last_confirmation = self.last_confirmation.max(Some(sent_at));
     }
 
@@ -72,6 +78,13 @@ impl Denials {
         }
         Denial::First
     }
+}
+
+fn insert_bounded(hashes: &mut HashSet<u64>, hash: u64) {
+    if hashes.len() >= MAX_TOKENS {
+        hashes.clear();
+    }
+    hashes.insert(hash);
 }
 
 #[cfg(test)]
@@ -120,8 +133,13 @@ mod tests {
         for number in 0..=MAX_TOKENS {
             denials.record_confirmation(&number.to_string(), now);
             denials.record_denial(&number.to_string(), now);
+            denials.record_confirmed_grant(&Grant {
+                client: Some(number.to_string()),
+                ..Grant::default()
+            });
         }
         assert!(denials.denied.len() <= MAX_TOKENS);
         assert!(denials.confirmed.len() <= MAX_TOKENS);
+        assert!(denials.confirmed_grants.len() <= MAX_TOKENS);
     }
 }

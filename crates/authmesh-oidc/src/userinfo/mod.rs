@@ -1,11 +1,12 @@
 //! Validates opaque tokens at the provider's userinfo endpoint (OpenID Connect Core 1.0 section 5.3).
 
 mod denials;
+mod grant;
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use authmesh_core::jose::{CompactJws, json};
+use authmesh_core::jose::json;
 use authmesh_core::ports::{ActiveToken, BoxFuture, TokenSource, TokenState, UpstreamError, UpstreamFault};
 use parking_lot::Mutex;
 use reqwest::StatusCode;
@@ -13,6 +14,7 @@ use reqwest::header::AUTHORIZATION;
 use serde_json::Value;
 
 use self::denials::{Denial, Denials};
+use self::grant::Grant;
 use crate::client::HttpClient;
 use crate::credentials;
 use crate::discovery::{EndpointKind, Location};
@@ -47,11 +49,13 @@ const INSUFFICIENT_SCOPE: (StatusCode, &str) = (StatusCode::FORBIDDEN, "insuffic
 ///   Ory Hydra and Supabase send instead: the token is inactive. So is text that cannot be a bearer token, which is not
 ///   sent.
 /// - Any other 401 or 403 that is not an HTML page: the token is inactive if it was denied before, and the endpoint has
-///   confirmed another token since. A JWT must also have the scope `openid`, or have been confirmed earlier.
+///   confirmed another token since. A JWT must also have the scope `openid`, or the same scopes and client as a token
+///   that the endpoint has confirmed.
 /// - Everything else is an [`UpstreamError`].
 ///
 /// In a [recheck](TokenSource::recheck), 403 with `insufficient_scope` means that the endpoint cannot check the token.
-/// So does a 401, except Hydra's, if the token has scopes but not `openid`.
+/// So does a 401, except Hydra's, if the token has scopes but not `openid`, until the endpoint has confirmed a token
+/// with the same scopes and client.
 pub struct UserInfo {
     location: Location,
     denials: Mutex<Denials>,
@@ -110,7 +114,12 @@ impl UserInfo {
         result: Result<TokenState, Failure>,
     ) -> Result<TokenState, UpstreamError> {
         if let Ok(TokenState::Active(_)) = result {
-            self.denials.lock().record_confirmation(token, sent_at);
+            let grant = Grant::read(token);
+            let mut denials = self.denials.lock();
+            denials.record_confirmation(token, sent_at);
+            if let Some(grant) = &grant {
+                denials.record_confirmed_grant(grant);
+            }
         }
         result.or_else(|failure| {
             if is_one_of(&failure, &[INVALID_TOKEN]) || is_one_of(&failure, &VENDOR_INACTIVE_ERRORS) {
@@ -120,17 +129,27 @@ impl UserInfo {
             if !is_denial || failure.is_page || failure.error.retry_after.is_some() {
                 return Err(failure.into());
             }
-            let mut denials = self.denials.lock();
             // The endpoint may always deny the valid JWT of a service. An opaque token has no other way to be valid.
-            let is_for_userinfo = has_openid_scope(token) == Some(true)
-                || denials.was_confirmed(token)
-                || CompactJws::parse(token.as_bytes()).is_err();
-            match denials.record_denial(token, Instant::now()) {
+            let is_for_userinfo = Grant::read(token).is_none_or(|grant| {
+                grant.has_openid_scope() == Some(true) || self.denials.lock().was_confirmed(&grant)
+            });
+            let denial = self.denials.lock().record_denial(token, Instant::now());
+            match denial {
                 Denial::First => Err(failure.into()),
                 Denial::AboutTheToken if is_for_userinfo => Ok(TokenState::Inactive),
                 _ => Err(UpstreamError::new(UpstreamFault::RepeatedDenial, failure.error.what)),
             }
         })
+    }
+
+    /// Whether the endpoint works, but declined to check this token.
+    fn is_declined(&self, failure: &Failure, token: &str) -> bool {
+        // Amazon Cognito responds to a valid token without `openid` exactly as it does to an inactive token.
+        let is_ambiguous =
+            failure.status == Some(StatusCode::UNAUTHORIZED) && !is_one_of(failure, &VENDOR_INACTIVE_ERRORS);
+        let may_lack_scope =
+            |grant: Grant| grant.has_openid_scope() == Some(false) && !self.denials.lock().was_confirmed(&grant);
+        is_one_of(failure, &[INSUFFICIENT_SCOPE]) || (is_ambiguous && Grant::read(token).is_some_and(may_lack_scope))
     }
 
     /// Every error status is a [`Failure`] here, including those that report an inactive token.
@@ -188,26 +207,6 @@ fn is_one_of(failure: &Failure, errors: &[(StatusCode, &str)]) -> bool {
         .any(|(status, code)| failure.status == Some(*status) && failure.has_code(&[*code]))
 }
 
-/// Whether the endpoint works, but declined to check this token.
-fn is_declined(failure: &Failure, token: &str) -> bool {
-    // Amazon Cognito responds to a valid token without `openid` exactly as it does to an inactive token.
-    let is_ambiguous = failure.status == Some(StatusCode::UNAUTHORIZED) && !is_one_of(failure, &VENDOR_INACTIVE_ERRORS);
-    is_one_of(failure, &[INSUFFICIENT_SCOPE]) || (is_ambiguous && has_openid_scope(token) == Some(false))
-}
-
-/// `None` if the token does not list its scopes. Some providers then know them from the session.
-fn has_openid_scope(token: &str) -> Option<bool> {
-    let claims = json::parse_object(CompactJws::parse(token.as_bytes()).ok()?.payload()).ok()?;
-    ["scope", "scp"]
-        .into_iter()
-        .filter_map(|name| claims.get(name))
-        .find_map(|list| match list {
-            Value::String(scopes) => Some(scopes.split(' ').any(|scope| scope == "openid")),
-            Value::Array(scopes) => Some(scopes.iter().any(|scope| scope == "openid")),
-            _ => None,
-        })
-}
-
 impl TokenSource for UserInfo {
     fn ask<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<TokenState, UpstreamError>> {
         Box::pin(async move {
@@ -220,7 +219,7 @@ impl TokenSource for UserInfo {
         Box::pin(async move {
             let sent_at = Instant::now();
             match self.fetch(token).await {
-                Err(failure) if is_declined(&failure, token) => Ok(None),
+                Err(failure) if self.is_declined(&failure, token) => Ok(None),
                 result => self.interpret(token, sent_at, result).map(Some),
             }
         })
