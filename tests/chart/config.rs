@@ -4,8 +4,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use authmesh_test_support::certificates::Authority;
-use authmesh_test_support::process::{command, run};
-use authmesh_test_support::tools;
+use authmesh_test_support::ports::Port;
+use authmesh_test_support::process::{Process, command, run};
+use authmesh_test_support::{eventually, tools};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -83,11 +84,16 @@ impl Root {
 
     /// Replaces paths of the pod in a text by the real ones.
     pub(crate) fn text(&self, text: &str) -> String {
-        ["/run/secrets", "/var/lib/authmesh", "/etc/authmesh"]
-            .iter()
-            .fold(text.to_owned(), |text, path| {
-                text.replace(path, &self.path(path).to_string_lossy())
-            })
+        [
+            "/run/secrets",
+            "/run/authmesh-state",
+            "/var/lib/authmesh",
+            "/etc/authmesh",
+        ]
+        .iter()
+        .fold(text.to_owned(), |text, path| {
+            text.replace(path, &self.path(path).to_string_lossy())
+        })
     }
 
     /// Returns the variables of the node's container, with `ip` as the address of the pod.
@@ -153,6 +159,26 @@ fn nodes_accept_all_rendered_configurations() {
             assert!(good, "{shape_name} at {ip}: {text}\n{}", shape.config());
         }
     }
+}
+
+#[tokio::test]
+async fn a_single_node_starts_without_a_snapshot_volume() {
+    let shape = &rendered().variants["alone without a snapshot"];
+    let root = Root::of(shape, usual(&Authority::new()));
+    let issuer = Port::reserve();
+    let config = root.text(shape.config());
+    let config = config.replace("login.example.com", &issuer.address().to_string());
+    fs::write(root.path("/etc/authmesh/authmesh.toml"), config).unwrap();
+    assert_eq!(fs::read_dir(root.path("/run/authmesh-state")).unwrap().count(), 0);
+
+    let mut serve = command(tools::authmesh_binary());
+    serve.arg("serve").envs(root.variables(shape.node().1, "127.0.0.1"));
+    serve.env("AUTHMESH_SERVER_LISTEN", "127.0.0.1:0");
+    serve.env("AUTHMESH_ADMIN_LISTEN", "127.0.0.1:0");
+    let node = Process::spawn("authmesh", serve);
+    eventually("the node serves", async || node.log().contains("is serving")).await;
+    // The pod's root file system is read-only, so the node must write into the mounted folder.
+    assert!(root.path("/run/authmesh-state/authmesh").is_dir(), "{}", node.log());
 }
 
 #[test]

@@ -26,6 +26,15 @@ pub(crate) fn variants() -> BTreeMap<&'static str, Value> {
             with_every_pod(json!({"networkPolicy": {"restrictEgress": false}})),
         ),
         ("own variables", with_variables(own_variables())),
+        (
+            "alone without a snapshot",
+            with(json!({
+                "workload": {"replicas": 1},
+                "redis": {"url": ""},
+                "gossip": {"enabled": false},
+                "snapshot": {"enabled": false},
+            })),
+        ),
     ])
 }
 

@@ -151,6 +151,7 @@ mod base {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::cluster::cache::{InsertOutcome, count_refusal, insert_with_outcome};
+    pub use crate::mesh::builder::implicit_snapshot::{with_former_snapshot, with_implicit_snapshot};
     pub use crate::mesh::handle::await_spare_time;
 }
 

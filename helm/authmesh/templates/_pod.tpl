@@ -101,9 +101,18 @@ volumeMounts:
   - name: authmesh-marks
     mountPath: /var/lib/authmesh
   {{- end }}
+  {{- if include "authmesh.needsStateInMemory" . }}
+  - name: authmesh-state
+    mountPath: /run/authmesh-state
+  {{- end }}
   {{- with .Values.workload.extraVolumeMounts }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
+{{- end -}}
+
+{{/* "true" for a single node without a snapshot volume. It starts only if it can write to its user's state folder. */}}
+{{- define "authmesh.needsStateInMemory" -}}
+{{- if not (or .Values.snapshot.enabled .Values.gossip.enabled (include "authmesh.hasRedis" .)) -}}true{{- end -}}
 {{- end -}}
 
 {{/* "true" if no two nodes have the same name. Pods of other releases may. */}}
@@ -222,6 +231,11 @@ volumeMounts:
 - name: authmesh-marks
   emptyDir:
     sizeLimit: {{ .Values.snapshot.size }}
+{{- end }}
+{{- if include "authmesh.needsStateInMemory" . }}
+- name: authmesh-state
+  emptyDir:
+    medium: Memory
 {{- end }}
 {{- with .Values.workload.extraVolumes }}
 {{ toYaml . }}

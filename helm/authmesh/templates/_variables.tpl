@@ -29,6 +29,10 @@
 - name: AUTHMESH_CLUSTER_UNIQUE_NAMES
   value: "true"
 {{- end }}
+{{- if include "authmesh.needsStateInMemory" $root }}
+- name: XDG_STATE_HOME
+  value: /run/authmesh-state
+{{- end }}
 {{- if $root.Values.gossip.enabled }}
 - name: {{ .ipVariable }}
   valueFrom:

@@ -41,3 +41,4 @@ mod status_page;
 mod steps;
 mod tls;
 mod token_records;
+mod user_snapshot;

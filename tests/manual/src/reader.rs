@@ -136,6 +136,7 @@ impl Reader {
             .current_dir(path.join("clone"))
             .env("PATH", search_path)
             .env("HOME", path.join("home"))
+            .env_remove("XDG_STATE_HOME")
             .env("WORLD", path)
             .env("REPOSITORY", repository::root())
             .env("HOSTS", HOSTS.join(" "))

@@ -44,7 +44,8 @@ END
 chmod 644 mounted.toml
 docker load --input target/packages/*-image.tar > /dev/null
 server authmesh 8400 <<< 'docker run --name authmesh --read-only --publish 127.0.0.1:8400:8400 \
-  --volume ./mounted.toml:/etc/authmesh/authmesh.toml --health-cmd "$HEALTH_CMD" "$(docker images --quiet)"'"#;
+  --volume authmesh:/var/lib/authmesh --volume ./mounted.toml:/etc/authmesh/authmesh.toml \
+  --health-cmd "$HEALTH_CMD" "$(docker images --quiet)"'"#;
 
 /// A reader who has built the packages, and whose Podman keeps images and volumes in `storage`.
 fn reader(test: &'static str, storage: &TempDir) -> Reader {

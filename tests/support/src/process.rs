@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 /// Maximum number of stored log lines per process. Older ones are deleted.
@@ -24,6 +25,9 @@ const LINES_PRINTED_ON_FAILURE: usize = 200;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum number of attempts to start a program if another one uses the port.
 const START_ATTEMPTS: usize = 3;
+/// The variable that names the folder in which a node without a state directory keeps its files.
+const STATE_HOME: &str = "XDG_STATE_HOME";
+const NO_STATE_HOME: &str = "/dev/null";
 
 /// A running program. It is killed when this value is dropped or the test process ends. Its own children, such as the
 /// workers of a server, are in its process group and end with it.
@@ -33,6 +37,7 @@ pub struct Process {
     exit_status: Option<ExitStatus>,
     log: Log,
     log_readers: Vec<JoinHandle<()>>,
+    _state_home: TempDir,
 }
 
 /// Why a program did not become ready: it ended first, or the deadline passed.
@@ -81,7 +86,7 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     // Node.js would parse these certificates at every start.
     command.env_remove("NODE_EXTRA_CA_CERTS");
     // Keep nodes from writing state files to the home directory of whoever runs the tests.
-    command.env("XDG_STATE_HOME", "/dev/null");
+    command.env(STATE_HOME, NO_STATE_HOME);
     command
 }
 
@@ -102,7 +107,16 @@ pub fn run(command: &mut Command) -> String {
 
 impl Process {
     /// Starts a [`command`] and records its output. `name` labels it in logs and messages.
+    ///
+    /// Unless the test has set `XDG_STATE_HOME`, each process gets an empty folder, so that it inherits no revocations.
     pub fn spawn(name: &str, mut command: Command) -> Self {
+        let state_home = TempDir::new().expect("a temporary folder");
+        if command
+            .get_envs()
+            .any(|variable| variable == (STATE_HOME.as_ref(), Some(NO_STATE_HOME.as_ref())))
+        {
+            command.env(STATE_HOME, state_home.path());
+        }
         command
             .process_group(0)
             .stdin(Stdio::null())
@@ -125,6 +139,7 @@ impl Process {
             exit_status: None,
             log,
             log_readers,
+            _state_home: state_home,
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! If Redis is empty or unreachable, a cluster that has moved or lost its data looks like a new cluster. While there
 //! are revocations, a node therefore keeps a note on disk with some of them, and with the Redis servers that hold them.
-//! A node with a snapshot needs no note, because the snapshot contains the revocations.
+//! A node whose operator has given it a snapshot needs no note, because the snapshot contains the revocations.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::internal::with_former_snapshot;
+use authmesh_core::keyring::RingFile;
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::ident::ChannelId;
 use authmesh_core::{AuthMesh, CommitState, KeyRing, LogReaderConfig, Session, Subject, VerifyError};
@@ -316,6 +318,24 @@ async fn expired_revocations_in_a_file_are_not_committed() {
         let table = authmesh_core::ports::Log::load(&cluster, channel, None).await.unwrap();
         assert!(table.marks.is_empty(), "no node needs them");
     }
+}
+
+#[tokio::test]
+async fn a_snapshot_of_a_former_key_ring_keeps_a_node_unready_until_its_revocations_expire() {
+    let folder = Folder::new();
+    let clock = manual_clock();
+    let issuer = TestIssuer::at(Arc::clone(&clock) as _);
+    let (path, ring) = (folder.file("marks"), folder.file("ring"));
+    RingFile::generate().unwrap().create(&ring).unwrap();
+    let former = builder("a", &issuer).key_ring_file(&ring).snapshot(&path);
+    let former = former.start().await.unwrap();
+    former.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
+
+    let start = || with_former_snapshot(builder("a", &issuer), path.clone(), ring.clone()).start_without_waiting();
+    let waiting = start().await.unwrap();
+    assert!(waiting.verify(&issuer.token("bob")).await.is_err());
+    clock.advance(Duration::from_secs(3 * 86_400));
+    start().await.unwrap().verify(&issuer.token("bob")).await.unwrap();
 }
 
 /// As in a rolling restart on one volume.

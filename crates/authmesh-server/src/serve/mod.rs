@@ -5,7 +5,7 @@
 //   api:      admin, forward, oauth, logout, cache, write_limit, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
 //   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, startup, wake
-//   node:     bootstrap, address, sign_out, mesh, issuer, token_table, database, node_file, state_dir
+//   node:     bootstrap, address, sign_out, mesh, issuer, token_table, database, node_file, user_snapshot, state_dir
 //   observe:  rejection_log, logging, trail, telemetry, services, followers
 //   base:     credential, reload, problems, replies, limits, peer, task, error
 
@@ -67,6 +67,7 @@ mod node {
     pub(crate) mod sign_out;
     pub(crate) mod state_dir;
     pub(crate) mod token_table;
+    pub(crate) mod user_snapshot;
 }
 
 /// Logs, the audit trail, metrics and traces.

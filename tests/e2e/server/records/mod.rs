@@ -57,7 +57,7 @@ fn configure(folder: &Path, database: &str) -> (PathBuf, String) {
     (file, section)
 }
 
-/// A single node with a table in SQLite. It has no snapshot, so it forgets its revocations when it restarts.
+/// A single node with a table in SQLite. Each process has a new state folder, so it forgets its revocations.
 struct Records {
     node: Authmesh,
     api: Port,

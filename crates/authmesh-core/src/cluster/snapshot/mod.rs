@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering;
 
 use authmesh_proto::crypto::{OpenError, Sealer};
 use authmesh_proto::snapshot::SnapshotError;
+use authmesh_proto::time::Unix;
 
 use crate::base::atomic_file::folder_for_file;
 use crate::base::error::BuildError;
@@ -114,7 +115,9 @@ impl Snapshot {
                 SnapshotState::Complete { is_empty: count == 0 }
             }
             Err(error) => {
-                let foreign_state = former.iter().find_map(|former| self.read_with_former_identity(former));
+                let foreign_state = former
+                    .iter()
+                    .find_map(|former| self.read_with_former_identity(former, node.now().wall));
                 foreign_state.unwrap_or_else(|| SnapshotState::Unreadable(self.explain_read_error(&error)))
             }
         };
@@ -126,13 +129,26 @@ impl Snapshot {
         state
     }
 
+    /// Returns [`SnapshotState::Foreign`] if the file at `path` has revocations that only a former identity can apply.
+    pub(crate) fn find_foreign(path: &Path, former: &[FormerIdentity], now: Unix) -> Option<SnapshotState> {
+        let file = Self(path.into());
+        let state = former
+            .iter()
+            .find_map(|former| file.read_with_former_identity(former, now))?;
+        let SnapshotState::Foreign(cause) = &state else {
+            return None;
+        };
+        tracing::error!(target: "authmesh::audit", "{cause}");
+        Some(state)
+    }
+
     /// Checks whether the file was written under a former identity, without applying anything. `None`: it was not.
-    fn read_with_former_identity(&self, identity: &FormerIdentity) -> Option<SnapshotState> {
+    fn read_with_former_identity(&self, identity: &FormerIdentity, now: Unix) -> Option<SnapshotState> {
         let mut count = 0;
         let result = file::read(&self.0, &identity.sealer, |revocations| {
             count += revocations
                 .iter()
-                .filter(|revocation| revocation.kind.is_about_tokens())
+                .filter(|revocation| revocation.kind.is_about_tokens() && revocation.expires > now)
                 .count();
         });
         // A readable file without token revocations has nothing that matters, so it counts as absent.

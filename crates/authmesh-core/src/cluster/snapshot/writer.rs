@@ -70,7 +70,9 @@ impl SnapshotWriter {
             // would assume that the file is complete.
             let may_write = !matches!(self.owner, Owner::OtherNode) && !node.awaits_cluster();
             let mut batch = node.write_queue.take();
-            if may_write && !batch.revocations.is_empty() {
+            if !may_write {
+                node.on_disk.store(false, Ordering::Relaxed);
+            } else if !batch.revocations.is_empty() {
                 self.append_or_rewrite(&node, std::mem::take(&mut batch.revocations))
                     .await;
             }

@@ -1,5 +1,6 @@
 //! [`Builder`]: collects the settings of a node, and starts it. A private field is explained at its setter.
 
+pub(crate) mod implicit_snapshot;
 mod issuers;
 mod local_keys;
 mod own_tokens;
@@ -68,6 +69,8 @@ pub struct Builder {
     entry_bytes: u64,
     cache_memory: Option<CacheMemory>,
     snapshot: Option<PathBuf>,
+    is_snapshot_implicit: bool,
+    former_snapshot: Option<PathBuf>,
     max_token_lifetime: Option<Duration>,
     refusal_logs_per_minute: u32,
     entries_to_warm: usize,
@@ -172,6 +175,8 @@ impl Builder {
             entry_bytes: 64 << 20,
             cache_memory: None,
             snapshot: None,
+            is_snapshot_implicit: false,
+            former_snapshot: None,
             max_token_lifetime: None,
             refusal_logs_per_minute: 0,
             entries_to_warm: 0,

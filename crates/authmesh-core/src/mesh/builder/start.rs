@@ -92,8 +92,9 @@ impl Builder {
             .redis_note
             .zip(self.ring.as_ref())
             .map(|(settings, ring)| RedisNote::new(settings, &self.cluster, ring));
+        let chosen_snapshot = self.snapshot.as_deref().filter(|_| !self.is_snapshot_implicit);
         let awaited_revocations = match &note {
-            Some(note) => note.awaited_revocations(self.snapshot.as_deref()),
+            Some(note) => note.awaited_revocations(chosen_snapshot),
             None => self.awaited_revocations,
         };
         let ring = choose_ring(self.ring, &*self.entropy, is_alone, snapshot.is_some())?;
@@ -128,13 +129,21 @@ impl Builder {
             return Err(BuildError::new("sign_out", problem));
         }
 
-        let (snapshot_state, snapshot_writer) = match snapshot {
-            Some(snapshot) => {
-                let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
+        let identities = former_identities(self.former_ring_file.as_deref(), &ring, &self.cluster);
+        let former_state = self
+            .former_snapshot
+            .and_then(|path| Snapshot::find_foreign(&path, &identities, node.now().wall));
+        let (snapshot_state, snapshot_writer) = match (former_state, snapshot) {
+            (Some(foreign), _) => (foreign, None),
+            (None, Some(snapshot)) => {
                 let (loaded, writer) = snapshot.load(&node, identities).await?;
-                (loaded, Some(writer))
+                let proves_nothing = self.is_snapshot_implicit && loaded.is_readable();
+                (
+                    if proves_nothing { SnapshotState::Absent } else { loaded },
+                    Some(writer),
+                )
             }
-            None => (SnapshotState::Absent, None),
+            (None, None) => (SnapshotState::Absent, None),
         };
         node.decide_start(snapshot_state, self.revocation_evidence, is_alone);
         if let Some((summary, cause)) = awaited_revocations {
@@ -149,7 +158,8 @@ impl Builder {
         // Nothing can fail from here on, so a failed start leaves no task running.
         if let Some(writer) = snapshot_writer {
             node.tasks.spawn(writer.run(Arc::clone(&node)));
-        } else if let Some(note) = note.filter(|_| has_redis) {
+        }
+        if let Some(note) = note.filter(|_| has_redis && chosen_snapshot.is_none()) {
             node.tasks.spawn(note.keep_updated(Arc::clone(&node)));
         }
         spawn_node_tasks(&verifier, gossip, self.refusal_logs_per_minute);

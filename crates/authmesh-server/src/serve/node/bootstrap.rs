@@ -10,6 +10,7 @@ use authmesh_tokens::{MemoryStore, Table, WithTokens as _};
 
 use super::issuer::IssuerClients;
 use super::sign_out::SignOutService;
+use super::user_snapshot::UserSnapshot;
 use super::{address, database, mesh, token_table};
 use crate::config::Config;
 use crate::serve::base::reload::WatchedFiles;
@@ -71,6 +72,13 @@ impl<'a> NodeBuilder<'a> {
             builder,
             table,
         })
+    }
+
+    pub(crate) fn user_snapshot(self, snapshot: &UserSnapshot) -> Self {
+        Self {
+            builder: snapshot.configure(self.builder),
+            ..self
+        }
     }
 
     /// Joins the cluster without waiting for its revocations.

@@ -21,21 +21,22 @@ pub(crate) const GENERATED_CREDENTIAL_PATH: &str = "/var/lib/authmesh/admin-toke
 pub(crate) const GENERATED_CREDENTIAL_FILE: &str = "admin-token";
 
 /// The name of the key ring that a single node creates beside its snapshot.
-const GENERATED_RING_FILE: &str = "key-ring.toml";
+pub(super) const GENERATED_RING_FILE: &str = "key-ring.toml";
 
 #[derive(Debug, Default)]
 pub(crate) struct StateDirStatus {
     /// `None` if there is no state directory, or if it belongs to another running node.
     pub(crate) folder: Option<PathBuf>,
     _lock: Option<File>,
+    /// Whether the node has neither a state directory nor a configured snapshot.
+    pub(crate) lacks_storage: bool,
     pub(crate) has_generated_credential: bool,
     /// Why the snapshot cannot be read, and how to fix that.
     pub(crate) snapshot_error: Option<String>,
     pub(crate) problems: StartupProblems,
 }
 
-/// Fills in unset settings from the state directory. A single node without that directory still serves requests, but
-/// warns that it will lose its revocations.
+/// Fills in unset settings from the state directory.
 ///
 /// The directory of `--state-dir` is created if necessary, and must be usable and not in use by another node.
 pub(crate) fn apply_defaults(config: &mut Config, state_dir_flag: Option<&Path>) -> Result<StateDirStatus, ServeError> {
@@ -60,6 +61,7 @@ pub(crate) fn apply_defaults(config: &mut Config, state_dir_flag: Option<&Path>)
     }
     let mut problems = StartupProblems::default();
     Ok(StateDirStatus {
+        lacks_storage: folder.is_none() && config.revocations.snapshot.is_none(),
         snapshot_error: apply_defaults_in(config, folder.as_deref(), &mut problems).err(),
         has_generated_credential: folder
             .as_ref()
@@ -154,16 +156,7 @@ pub(crate) fn apply_defaults_in(
         }
         return Ok(());
     }
-    let Some(folder) = folder else {
-        if config.redis.is_none() && config.gossip.is_none() {
-            tracing::warn!(
-                target: "authmesh::serve::state",
-                "this node will lose its revocations when it stops, because it has no persistent storage: start it \
-                 with `--state-dir DIR`, mount a volume at {VOLUME}, or set revocations.snapshot"
-            );
-        }
-        return Ok(());
-    };
+    let Some(folder) = folder else { return Ok(()) };
 
     let snapshot = folder.join(SNAPSHOT_FILE);
     let ring = folder.join(GENERATED_RING_FILE);
@@ -191,7 +184,7 @@ pub(crate) fn apply_defaults_in(
     Ok(())
 }
 
-fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
+pub(super) fn check_ring(snapshot: &Path, ring: &Path) -> Result<(), String> {
     keyring::load(ring).map(drop).map_err(|error| {
         format!(
             "the snapshot {} cannot be read without its key ring: {error}. Restore the key ring file, or set \
@@ -215,7 +208,7 @@ fn prepare(folder: &Path, needs_ring: bool) -> Result<(), String> {
 }
 
 /// Creates the key ring if it is missing, and checks that it can be read.
-fn create_ring(folder: &Path) -> Result<(), String> {
+pub(super) fn create_ring(folder: &Path) -> Result<(), String> {
     let path = create_if_missing(folder, GENERATED_RING_FILE, |path| {
         RingFile::generate()?.create(path).map_err(|error| error.to_string())
     })?;

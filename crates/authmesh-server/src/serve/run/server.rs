@@ -15,6 +15,7 @@ use crate::serve::base::reload::{WatchedFiles, reload_on_sighup, watch_token_fil
 use crate::serve::node::bootstrap::NodeBuilder;
 use crate::serve::node::node_file::NodeFile;
 use crate::serve::node::state_dir::{self, StateDirStatus};
+use crate::serve::node::user_snapshot::UserSnapshot;
 use crate::serve::observe::logging;
 use crate::serve::observe::telemetry::Exporters;
 use crate::serve::observe::trail::Sinks;
@@ -74,9 +75,14 @@ pub(crate) async fn run(
     let builder = NodeBuilder::new(config, address, dir_status.snapshot_error, &metrics, &watched)
         .await
         .inspect_err(|_| dir_status.problems.log())?;
+    let user_snapshot = if dir_status.lacks_storage {
+        UserSnapshot::open(config, loaded.file.as_deref())?
+    } else {
+        UserSnapshot::default()
+    };
     // From here on, other nodes may know this node, so it has to leave the cluster before it exits.
     let stop = signals.enable_graceful_stop();
-    let node = builder.start().await?;
+    let node = builder.user_snapshot(&user_snapshot).start().await?;
     // The SDK's handle of this node, which the sign-out service holds. It must outlive the listeners, because the last
     // export of the metrics reads them through it.
     let mesh = node.sign_out.mesh.clone();

@@ -42,7 +42,7 @@ settings! {
         /// Redis or another node supplies the revocations, even during an outage. However, a node with
         /// revocations in its snapshot on disk does not wait if Redis is empty or not configured. If not set, a node
         /// without a snapshot reads a file that earlier runs left in ~/.local/state/authmesh. The node waits if that
-        /// file says that Redis had revocations.
+        /// file says that Redis had revocations. A snapshot in that directory ends neither wait.
         pub existing: Option<bool> = Unset { example: "true" }, ValueKind::Bool;
         /// File with the key ring, which encrypts all data that leaves the process. All nodes need the same key ring.
         /// Create it with `authmesh keyring generate`. The file is reloaded when it changes and on SIGHUP. If not set,
@@ -319,8 +319,9 @@ settings! {
         /// Every node needs its own file. The file is written 1 s after a change, or within 30 s if there are very many
         /// revocations. Without Redis, the node that receives a revocation request writes the file before it responds.
         /// If not set, the node uses its state directory, if it has one: `serve --state-dir`, systemd's
-        /// STATE_DIRECTORY, or a volume mounted at /var/lib/authmesh. Without cluster.key_ring_file, the node creates
-        /// key-ring.toml beside the snapshot.
+        /// STATE_DIRECTORY, or a volume mounted at /var/lib/authmesh. Otherwise, a node without Redis and gossip uses a
+        /// folder in ~/.local/state/authmesh. Without cluster.key_ring_file, the node creates key-ring.toml beside the
+        /// snapshot.
         pub snapshot: Option<PathBuf> = Unset { example: "/var/lib/authmesh/marks" }, ValueKind::OutputFile;
     }
 }
