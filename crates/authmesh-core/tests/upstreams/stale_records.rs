@@ -87,6 +87,69 @@ async fn a_token_that_was_inactive_while_l2_was_down_does_not_come_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_full_or_disabled_negative_cache_lets_no_token_come_back() {
+    for inactive_lifetime in [10 * SECOND, Duration::ZERO] {
+        let (setup, a) = expired().await;
+        let rules = rules_with(|rules| (rules.inactive_cap, rules.inactive_lifetime) = (8, inactive_lifetime));
+        let b = setup.node_with("b", rules).await;
+        setup.provider.set_all_responses(Response::Inactive);
+        for number in 0..200 {
+            assert_eq!(outcome(&b, &format!("dead-{}", number / 4)).await, "inactive");
+        }
+        pass(SECOND).await;
+
+        setup.cluster.set_available(false);
+        assert_eq!(outcome(&b, "good").await, "inactive");
+        // These lookups insert nothing, but a cache may apply its pending evictions during them.
+        for number in 0..100 {
+            let token = format!("other-{number}");
+            setup.provider.set_active(&token, json!({}));
+            assert_eq!(outcome(&b, &token).await, "verified");
+        }
+
+        setup.cluster.set_available(true);
+        setup.provider.go_down();
+        pass(120 * SECOND).await;
+        assert_eq!(outcome(&a, "good").await, "could_not_ask", "{inactive_lifetime:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn inactive_ends_a_stale_verdict_whose_response_did_not_fit_into_l1() {
+    let setup = UpstreamSetup::with_rare_polling();
+    let rules = rules_with(|rules| rules.l2 = false);
+    let mesh = setup.start(setup.builder("a").entry_bytes(1), rules).await;
+    let mut policy = mesh.verifier().policy().clone();
+    policy.issuers.get_mut(ISSUER).unwrap().leeway = SECOND;
+    let other_route = mesh.verifier_for(policy).unwrap();
+    assert_eq!(outcome_of(&other_route, "good").await, "verified");
+    assert_eq!(mesh.stats().entry_bytes, 0);
+
+    setup.provider.set_all_responses(Response::Inactive);
+    assert_eq!(outcome(&mesh, "good").await, "inactive");
+
+    setup.provider.go_down();
+    pass(LIFETIME + 10 * SECOND).await;
+    assert_eq!(outcome_of(&other_route, "good").await, "could_not_ask");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_from_a_more_lenient_node_still_needs_an_audience() {
+    let setup = UpstreamSetup::with_rare_polling();
+    setup.provider.set_active("foreign", json!({ "aud": null }));
+    let lenient = rules_with(|rules| rules.tokens = rules.tokens.clone().danger_without_audience());
+    assert_eq!(
+        outcome(&setup.node_with("a", lenient).await, "foreign").await,
+        "verified"
+    );
+
+    setup.provider.go_down();
+    assert_eq!(outcome(&setup.node("b").await, "foreign").await, "missing_claim");
+    pass(LIFETIME + 10 * SECOND).await;
+    assert_eq!(outcome(&setup.node("c").await, "foreign").await, "could_not_ask");
+}
+
+#[tokio::test(start_paused = true)]
 async fn inactive_ends_a_record_that_the_node_could_not_read() {
     let (setup, a) = expired().await;
     let wire = faulty_wire(&setup.cluster);

@@ -20,9 +20,9 @@ pub struct UpstreamRules {
     pub lifetime: Duration,
     /// Whether nodes share responses through Redis, so that the cluster calls the provider only once. Default: yes.
     pub l2: bool,
-    /// How long a node remembers an inactive token. 0 disables this cache. At most 1 min. Default: 10 s.
+    /// How long a node rejects an inactive token without calling the provider again. At most 1 min. Default: 10 s.
     pub inactive_lifetime: Duration,
-    /// How many inactive tokens are remembered. Default: 16,384.
+    /// How many inactive tokens are remembered. The oldest one makes room for a new one. Default: 16,384.
     pub inactive_cap: u64,
     /// How long an expired response may be served while the provider is slow or unavailable (stale-if-error). It is
     /// never served after `exp`, after a revocation, or on a sensitive route. 0 disables stale-serve. At most 1 h, see

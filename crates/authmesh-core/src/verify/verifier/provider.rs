@@ -382,6 +382,9 @@ impl Verifier {
     ) -> Option<Result<Verification, VerifyError>> {
         let upstream = query.upstream;
         let now = self.shared.node.issuer_now(upstream.issuer());
+        // An inactive token is invalidated only if a cache has its response, but L1 may have kept just the verdict.
+        let inactive_at = upstream.inactive.called_at(name);
+        let cached = cached.filter(|entry| inactive_at.is_none_or(|at| at < entry.verified_at));
         let (verdict, age) = match cached.filter(|entry| self.may_serve_stale(entry, now)) {
             Some(entry) => {
                 let verdict = self
