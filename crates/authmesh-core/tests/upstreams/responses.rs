@@ -75,6 +75,21 @@ async fn a_response_may_name_the_client_in_its_own_way() {
     assert_eq!(outcome(&mesh, "good").await, "revoked");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_response_with_an_id_that_is_too_long_to_revoke_is_rejected() {
+    let (setup, mesh) = UpstreamSetup::with_node().await;
+    for claim in ["sub", "sid", "jti", "client_id"] {
+        setup.provider.set_active(claim, json!({ claim: "x".repeat(1025) }));
+        assert_eq!(outcome(&mesh, claim).await, "invalid_claim", "{claim}");
+    }
+
+    let longest = "x".repeat(1024);
+    setup.provider.set_active("longest", json!({ "sub": longest }));
+    assert_eq!(outcome(&mesh, "longest").await, "verified");
+    mesh.revoke(authmesh_core::Subject::new(ISSUER, longest)).await.unwrap();
+    assert_eq!(outcome(&mesh, "longest").await, "revoked");
+}
+
 /// For how many seconds from now on the token is a hit.
 async fn seconds_cached(setup: &UpstreamSetup, token: &str, max_seconds: u64) -> u64 {
     let mesh = setup.node("a").await;

@@ -70,6 +70,9 @@ pub enum VerifyError {
     /// A claim has the wrong JSON type or an impossible value.
     #[error("the claim {0} has an invalid value (RFC 7519)")]
     InvalidClaim(&'static str),
+    /// The token's subject, session, client or `jti` exceeds 1,024 bytes, so no revocation could name it.
+    #[error("the token's ID ({0}) is longer than 1,024 bytes, so it could not be revoked")]
+    IdTooLong(ScopeKind),
     /// The policy requires a different value for this claim ([`Rules::claim_equals`](crate::Rules::claim_equals)).
     #[error("the claim {0} has a value that is not accepted here")]
     WrongClaim(String),
@@ -139,6 +142,10 @@ pub enum VerifyError {
 fn missing_claim_suffix(name: &str) -> &'static str {
     match name {
         "iat" => ": let the issuer add it, because a sign-out depends on it",
+        "aud" => {
+            ": let the issuer add it. To accept access tokens without it, set upstream.require_audience = false for \
+             introspection, or else audience_optional = true (in Rust, Rules::danger_without_audience)"
+        }
         _ => "",
     }
 }
@@ -191,7 +198,7 @@ impl VerifyError {
             Self::WrongAudience => "wrong_audience",
             Self::WrongType => "wrong_type",
             Self::MissingClaim(_) => "missing_claim",
-            Self::InvalidClaim(_) => "invalid_claim",
+            Self::InvalidClaim(_) | Self::IdTooLong(_) => "invalid_claim",
             Self::WrongClaim(_) => "wrong_claim",
             Self::Bound => "bound",
             Self::UnsupportedBinding(_) => "unsupported_binding",

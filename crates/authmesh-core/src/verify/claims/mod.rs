@@ -20,6 +20,7 @@ use authmesh_proto::time::Unix;
 use serde_json::{Map, Value};
 
 use crate::base::error::VerifyError;
+use crate::base::limits;
 use crate::jose::CompactJws;
 use crate::jose::json::{JsonError, parse_object};
 use crate::verify::policy::{AUDIENCE, Rules};
@@ -65,6 +66,20 @@ pub(crate) struct Claims {
 }
 
 impl Claims {
+    /// The IDs by which a revocation can match the token.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = (ScopeKind, &str)> {
+        let standard_ids = [
+            (ScopeKind::Subject, &self.subject),
+            (ScopeKind::Client, &self.client),
+            (ScopeKind::Session, &self.session),
+            (ScopeKind::JwtId, &self.jwt_id),
+        ];
+        standard_ids
+            .into_iter()
+            .filter_map(|(kind, id)| Some((kind, id.as_deref()?)))
+            .chain(self.other_ids.iter().map(|(kind, id)| (*kind, &**id)))
+    }
+
     /// All claims as JSON. `payload` has the token's own.
     pub(crate) fn json<'a>(&self, payload: &'a [u8]) -> Cow<'a, [u8]> {
         // A map of JSON values always serializes.
@@ -212,7 +227,7 @@ pub(crate) fn check_as(
     {
         other_ids.push((ScopeKind::Subject, second_id.as_str().into()));
     }
-    Ok(Claims {
+    let checked = Claims {
         subject,
         audiences: audiences.unwrap_or_default(),
         client,
@@ -226,7 +241,11 @@ pub(crate) fn check_as(
         valid_until: until,
         binding,
         completed,
-    })
+    };
+    if let Some((kind, _)) = checked.ids().find(|(_, id)| id.len() > limits::MAX_REVOKED_VALUE_BYTES) {
+        return Err(VerifyError::IdTooLong(kind));
+    }
+    Ok(checked)
 }
 
 pub(crate) fn check_lifetime(

@@ -168,6 +168,44 @@ fn the_audience_is_a_string_or_a_list_and_names_one_of_ours() {
 }
 
 #[test]
+fn every_id_is_short_enough_to_be_revoked() {
+    let named = rules()
+        .named_claim("subject", "/uid")
+        .named_claim("session", "/login")
+        .named_claim("client", "/cid")
+        .also_subject("/oid");
+    let mut own = named.clone();
+    own.set_own(OwnRules::default());
+    let longest = "\u{e9}".repeat(512);
+    for (claim, kind) in [
+        ("uid", ScopeKind::Subject),
+        ("oid", ScopeKind::Subject),
+        ("sid", ScopeKind::Session),
+        ("login", ScopeKind::Session),
+        ("client_id", ScopeKind::Client),
+        ("azp", ScopeKind::Client),
+        ("cid", ScopeKind::Client),
+        ("jti", ScopeKind::JwtId),
+    ] {
+        for rules in [&named, &own] {
+            let check_id = |id: &str| check_by(rules, json!({"uid": "u", claim: id})).map(drop);
+            assert_eq!(check_id(&longest), Ok(()), "{claim}");
+            assert_eq!(
+                check_id(&format!("{longest}x")),
+                Err(VerifyError::IdTooLong(kind)),
+                "{claim}"
+            );
+        }
+    }
+
+    // A revocation also matches the `sub` that a named claim replaces.
+    for rules in [&rules(), &named] {
+        let refused = check_by(rules, json!({"uid": "u", "sub": format!("{longest}x")})).unwrap_err();
+        assert_eq!(refused, VerifyError::IdTooLong(ScopeKind::Subject));
+    }
+}
+
+#[test]
 fn the_issuer_is_a_string() {
     let issuer = |more| claims::issuer(valid_claims(more).as_object().unwrap()).map(str::to_owned);
     assert_eq!(issuer(json!({})).unwrap(), "https://issuer.test");

@@ -410,18 +410,12 @@ fn token_scopes(
     claims: &Claims,
 ) -> TokenScopes {
     let thumbprint = key.map(VerificationKey::thumbprint);
-    let standard_values = [
-        (ScopeKind::Token, Some(token_hash)),
-        (ScopeKind::SigningKey, thumbprint.as_ref().map(|print| print.as_slice())),
-        (ScopeKind::Subject, claims.subject.as_deref().map(str::as_bytes)),
-        (ScopeKind::Client, claims.client.as_deref().map(str::as_bytes)),
-        (ScopeKind::Session, claims.session.as_deref().map(str::as_bytes)),
-        (ScopeKind::JwtId, claims.jwt_id.as_deref().map(str::as_bytes)),
-    ];
-    let other_ids = claims.other_ids.iter().map(|(kind, value)| (*kind, value.as_bytes()));
-    let values = standard_values
-        .into_iter()
-        .filter_map(|(kind, value)| Some((kind, value?)))
-        .chain(other_ids);
+    let values = std::iter::once((ScopeKind::Token, token_hash))
+        .chain(
+            thumbprint
+                .as_ref()
+                .map(|print| (ScopeKind::SigningKey, print.as_slice())),
+        )
+        .chain(claims.ids().map(|(kind, id)| (kind, id.as_bytes())));
     TokenScopes::new(&node.codec.namer, issuer, claims.issued_at, values)
 }
