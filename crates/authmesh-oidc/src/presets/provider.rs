@@ -123,8 +123,8 @@ impl Provider {
         self.introspection_url.is_some()
     }
 
-    /// Whether its introspection endpoint reports a token as active even if the token is for another service. The node
-    /// must then check the audience itself, and reject responses that have none.
+    /// Whether its introspection endpoint reports a token as active even if the token is for another service. If so,
+    /// do not use [`Rules::danger_without_audience`].
     #[must_use]
     pub const fn introspection_ignores_audience(&self) -> bool {
         self.introspection_ignores_audience

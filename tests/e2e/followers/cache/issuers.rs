@@ -23,12 +23,12 @@ const ISSUERS: [(&str, bool, &str, [Statuses; 3]); 8] = [
     ("signature", true, "", [VALID, INVALID, INVALID]),
     ("signature", true, "audience_optional = true", [VALID, INVALID, VALID]),
     ("signature", false, "", [VALID, ELSEWHERE, VALID]),
-    ("introspection", true, "", [VALID, INVALID, VALID]),
+    ("introspection", true, "", [VALID, INVALID, INVALID]),
     (
         "introspection",
         true,
-        "upstream.require_audience = true",
-        [VALID, INVALID, INVALID],
+        "upstream.require_audience = false",
+        [VALID, INVALID, VALID],
     ),
     ("introspection", false, "", [VALID, ELSEWHERE, VALID]),
     ("userinfo", true, "", [VALID, INVALID, INVALID]),
@@ -55,7 +55,7 @@ async fn own_cases(deployment: &Deployment) -> Vec<Case> {
     let key = deployment.api_key("alice").await["value"].as_str().unwrap().to_owned();
     let [session, _] = deployment.session("alice").await;
     let mut cases = vec![("API key".into(), key, VALID), ("session".into(), session, VALID)];
-    for (audience, status) in AUDIENCES.into_iter().zip([VALID, INVALID, VALID]) {
+    for (audience, status) in AUDIENCES.into_iter().zip([VALID, INVALID, INVALID]) {
         let token = format!("opaque-for-{}", audience.unwrap_or("anyone"));
         let claims = json!({ "sub": "alice", "aud": audience, "iat": now() });
         deployment.introspected.activate(&token, claims);

@@ -2,6 +2,7 @@
 
 mod causes;
 mod doctor;
+mod recipes;
 mod shapes;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};

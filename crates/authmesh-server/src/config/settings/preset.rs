@@ -121,11 +121,6 @@ fn provider_values(provider: &Provider) -> BTreeMap<&'static str, String> {
         ),
         ("issuers[].logout.covers", covers.to_owned()),
         ("issuers[].logout.require_exp", logout.require_expiry.to_string()),
-        // If the provider does not check the audience during introspection, the node must require one.
-        (
-            "issuers[].upstream.require_audience",
-            provider.introspection_ignores_audience().to_string(),
-        ),
         ("issuers[].leeway", format_duration(rules.leeway)),
         (
             "issuers[].max_token_lifetime",

@@ -158,6 +158,30 @@ fn hydra_needs_no_client_but_an_audience() {
 }
 
 #[test]
+fn a_preset_requires_the_audience_in_introspection_unless_its_tokens_have_none() {
+    let oidc = [
+        ("ISSUERS_0_PRESET_NAME", "oidc"),
+        ("ISSUERS_0_PRESET_ISSUER", "https://login.example.com"),
+    ];
+    let workos = [
+        ("ISSUERS_0_PRESET_NAME", "workos"),
+        ("ISSUERS_0_PRESET_CLIENT", "client_123456789"),
+    ];
+    let introspection = [
+        ("ISSUERS_0_AUDIENCE", "client_123456789"),
+        ("ISSUERS_0_VALIDATE", "introspection"),
+        ("ISSUERS_0_UPSTREAM_CLIENT_ID", "orders"),
+        ("ISSUERS_0_UPSTREAM_CLIENT_SECRET", "s3cr3t"),
+    ];
+    for (preset, accepts_without_audience) in [(oidc, false), (workos, true)] {
+        let config = config(&[&preset[..], &introspection].concat());
+        let issuer = &config.issuers[0];
+        let rules = upstream_rules(issuer, issuer.upstream.as_ref().unwrap(), &config.danger).unwrap();
+        assert_eq!(rules.tokens.accepts_without_audience(), accepts_without_audience);
+    }
+}
+
+#[test]
 fn issued_at_from_exp_applies_the_lifetime_of_an_introspected_issuer() {
     let more = [
         ("ISSUERS_0_UPSTREAM_CLIENT_SECRET", "s3cr3t"),
@@ -186,15 +210,17 @@ fn introspection_applies_the_rules_of_signed_tokens() {
         let issuer = &config.issuers[0];
         let made = upstream_rules(issuer, issuer.upstream.as_ref().unwrap(), &config.danger).unwrap();
         let signed = rules(issuer, &config.danger).unwrap();
-        // Only introspection responses may lack the audience.
-        let same = signed.clone().opaque(opaque).danger_without_audience();
-        assert_eq!(made.tokens, same, "{more:?}");
+        assert_eq!(made.tokens, signed.clone().opaque(opaque), "{more:?}");
         let without = signed == signed.clone().danger_without_issued_at();
         assert_eq!(without, config.danger.without_issued_at, "{more:?}");
         made.check(&issuer.url).unwrap();
     }
     // Userinfo endpoints accept tokens for any service, so the audience is required.
-    let config = config(&[&INTROSPECTION[..], &[("ISSUERS_0_VALIDATE", "userinfo")]].concat());
+    let userinfo = [
+        ("ISSUERS_0_VALIDATE", "userinfo"),
+        ("ISSUERS_0_UPSTREAM_REQUIRE_AUDIENCE", "false"),
+    ];
+    let config = config(&[&INTROSPECTION[..], &userinfo].concat());
     let issuer = &config.issuers[0];
     let made = upstream_rules(issuer, issuer.upstream.as_ref().unwrap(), &config.danger).unwrap();
     assert_eq!(made.tokens, rules(issuer, &config.danger).unwrap().opaque(true));

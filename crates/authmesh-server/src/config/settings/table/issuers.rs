@@ -380,10 +380,10 @@ settings! {
         /// Whether Cache-Control: no-store prevents caching of an introspection response. Many providers add this
         /// header to every response, intending it for HTTP caches. A max-age is always honoured.
         pub honour_no_store: bool = Fixed("false"), ValueKind::Bool;
-        /// Whether introspection responses without an audience are rejected. Enable this if the provider reports a
-        /// token as active to every client. A response that names only other audiences is always rejected. A userinfo
-        /// response without an audience is also always rejected.
-        pub require_audience: bool = Fixed("false"), ValueKind::Bool;
+        /// Whether introspection responses without an audience are rejected, unless audience_optional is set. If false,
+        /// a token for another service passes wherever the provider reports it as active without an audience. A
+        /// response that names only other audiences is always rejected. This setting does not apply to userinfo.
+        pub require_audience: bool = Fixed("true"), ValueKind::Bool;
         /// Whether opaque tokens (tokens that are not JWTs) are sent to this issuer. An opaque token does not name its
         /// issuer, so only one issuer can have this enabled.
         pub opaque: bool = Fixed("true"), ValueKind::Bool;
@@ -400,10 +400,10 @@ settings! {
         /// Whether responses are shared, encrypted, through the L2 cache in Redis. The whole cluster then calls the
         /// provider only once per token.
         l2: ValueKind::Bool;
-        /// How long a node remembers that a token is inactive (negative caching). With "0s", the node calls the
+        /// How long a node rejects an inactive token from memory (negative caching). With "0s", the node calls the
         /// provider every time.
         inactive_lifetime: seconds(0, 60);
-        /// Maximum number of inactive tokens that the node remembers.
+        /// Maximum number of inactive tokens that the node remembers. The oldest one makes room for a new one.
         inactive_cap: ANY_COUNT;
         /// How long a response may still be used after its lifetime while the provider is slow or unavailable
         /// (stale-serve). Sensitive routes never use stale responses. "0s" disables stale-serve. Rechecks ignore this
