@@ -333,9 +333,15 @@ async fn a_snapshot_of_a_former_key_ring_keeps_a_node_unready_until_its_revocati
 
     let start = || with_former_snapshot(builder("a", &issuer), path.clone(), ring.clone()).start_without_waiting();
     let waiting = start().await.unwrap();
-    assert!(waiting.verify(&issuer.token("bob")).await.is_err());
+    assert!(waiting.verifier().verify(&issuer.token("bob")).await.is_err());
     clock.advance(Duration::from_secs(3 * 86_400));
-    start().await.unwrap().verify(&issuer.token("bob")).await.unwrap();
+    start()
+        .await
+        .unwrap()
+        .verifier()
+        .verify(&issuer.token("bob"))
+        .await
+        .unwrap();
 }
 
 /// As in a rolling restart on one volume.
