@@ -24,12 +24,14 @@ func TestTheFakesClock(t *testing.T) {
 		return try(client.Refresh(ctx, session.Value, nil))
 	}
 	copied, idle, busy := signIn(), signIn(), signIn()
-	refresh(refresh(copied).ok(t)).ok(t)
-	node.Advance(2 * time.Minute)
+	refresh(copied).ok(t)
+	node.Advance(59 * time.Second)
+	refresh(copied).ok(t)
+	node.Advance(time.Second)
 	refresh(copied).refused(t, records.ReasonCopied)
 
 	try(node.Mesh.Verify(ctx, busy.AccessToken)).ok(t)
-	node.Advance(8*time.Minute + 30*time.Second)
+	node.Advance(9*time.Minute + 30*time.Second)
 	try(node.Mesh.Verify(ctx, busy.AccessToken)).fails(t, authmesh.ErrRevoked)
 
 	for range 8 {

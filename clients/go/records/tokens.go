@@ -50,7 +50,8 @@ func (c *Client) create(ctx context.Context, body wire.Create) (Issued, error) {
 }
 
 // Refresh exchanges a refresh token for a new one and a new access token. After [ErrRefused], the user must sign in
-// again. After any other error, the user can retry with the same token. Scope: tokens:issue.
+// again. After any other error, the user can retry with the same token, within [Session.RetryFor].
+// Scope: tokens:issue.
 //
 // Unless changes is nil, it applies to this and all later access tokens. A zero Lifetime and nil Claims keep their
 // values, and an empty map removes the claims.

@@ -36,7 +36,7 @@ type Session struct {
 	Data         any
 	// Lifetime is at most 90 days, which is the default. A session also expires after 30 days without a refresh.
 	Lifetime time.Duration
-	// RetryFor is how long a refresh token works after it was exchanged. Default: until its successor is used.
+	// RetryFor is how long a refresh token works after it was exchanged. Default: one minute.
 	RetryFor time.Duration
 	// Access describes the session's access tokens. Default: none are signed.
 	Access *Access

@@ -12,9 +12,10 @@ import (
 const (
 	sessionIdleTimeout    = 30 * day
 	defaultAccessLifetime = 10 * minute
+	defaultRetryFor       = minute
 	// leeway is how long an access token is accepted after it has expired.
 	leeway = 30
-	// reuseGrace is how long a refresh token works after its successor was first exchanged.
+	// reuseGrace is the longest time that a refresh token works after its successor was first exchanged.
 	reuseGrace = 2 * minute
 )
 
@@ -37,7 +38,7 @@ func (n *Node) findSession(token string) (*row, *wire.Problem) {
 		return nil, p
 	}
 	exchanges := r.exchangedAt[r.indexOf(token):]
-	isLateRetry := len(exchanges) > 0 && r.request.RetryFor != 0 && n.now >= exchanges[0]+seconds(r.request.RetryFor)
+	isLateRetry := len(exchanges) > 0 && n.now >= exchanges[0]+cmp.Or(seconds(r.request.RetryFor), defaultRetryFor)
 	if isLateRetry || len(exchanges) > 1 && n.now >= exchanges[1]+reuseGrace {
 		n.end(r)
 		return nil, refused(records.ReasonCopied)

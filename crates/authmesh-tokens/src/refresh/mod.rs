@@ -1,9 +1,9 @@
-//! Refresh token rotation: a token stays valid until its successor is used.
+//! Refresh token rotation: an exchanged token stays valid for a short time, by default a minute.
 //!
-//! A session has a current token and its successor. The current token can be exchanged for a successor repeatedly, so a
-//! lost response signs no one out. The first use of the successor proves that it arrived, and makes it the current
-//! token. From then on the old token is rejected, and using it shows that someone has a copy. For two more minutes the
-//! old token still returns the latest successor, because the requests of browser tabs arrive in any order.
+//! A session has a current token and its successor. During that time the current token can be exchanged repeatedly, so
+//! a lost response signs no one out. The first use of the successor proves that it arrived, and makes it the current
+//! token. The old token then returns the latest successor for the rest of its time, but for at most two more minutes,
+//! because the requests of browser tabs arrive in any order. Any later use shows that someone has a copy.
 //!
 //! This module has only the rules. It reads no clock, and the caller stores the result.
 
@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 /// For this many seconds, every holder of a token gets the same successor, so that two browser tabs agree.
 pub(crate) const GRACE_SECS: Unix = 120;
+const DEFAULT_RETRY_SECS: Unix = 60;
 
 /// Identifies a token within its session, and is not secret. The second half is random. The first half repeats the
 /// second half of the parent's tag, so a successor is recognized even after a later successor has replaced it as
@@ -52,13 +53,11 @@ impl ReplacedTokens {
         if new_chain.current != chain.current {
             // The replaced token is accepted for `GRACE_SECS` after `replaced_at`, but must not outlive `retry_for`.
             // So `replaced_at` is backdated if needed.
-            let has_retry_limit = chain.retry_for != 0 && chain.next_issued_at != 0 && tags.parent == chain.current;
-            let valid_until = chain.exchanged_at.saturating_add(chain.retry_for.into());
-            let replaced_at = if has_retry_limit {
-                now.min(valid_until.saturating_sub(GRACE_SECS))
-            } else {
-                now
-            };
+            // A database failover may have lost the time of its exchange.
+            let is_exchange_known = chain.next_issued_at != 0 && tags.parent == chain.current;
+            let exchanged_at = if is_exchange_known { chain.exchanged_at } else { now };
+            let valid_until = exchanged_at.saturating_add(chain.retry_secs());
+            let replaced_at = now.min(valid_until.saturating_sub(GRACE_SECS));
 
             self.0.push((u64::from_be_bytes(tags.parent), replaced_at));
             let excess = self.0.len().saturating_sub(Self::MAX_ENTRIES);
@@ -87,7 +86,7 @@ pub(crate) struct Chain {
     pub(crate) next_issued_at: Unix,
     /// When the first successor of the current token was issued.
     pub(crate) exchanged_at: Unix,
-    /// For how many seconds after `exchanged_at` the current token stays valid. 0 means until a successor is used.
+    /// For how many seconds after `exchanged_at` the current token stays valid. 0 stands for the default.
     pub(crate) retry_for: u32,
 }
 
@@ -99,6 +98,13 @@ impl Chain {
             next_issued_at: 0,
             exchanged_at: 0,
             retry_for,
+        }
+    }
+
+    fn retry_secs(&self) -> Unix {
+        match self.retry_for {
+            0 => DEFAULT_RETRY_SECS,
+            secs => secs.into(),
         }
     }
 
@@ -117,7 +123,7 @@ impl Chain {
         let next = successor_tag(tags.own, random);
         if tags.own == self.current {
             // `abs_diff` also covers a clock that was set back.
-            let is_too_late = self.retry_for != 0 && now.abs_diff(self.exchanged_at) >= u64::from(self.retry_for);
+            let is_too_late = now.abs_diff(self.exchanged_at) >= self.retry_secs();
             if has_next && is_too_late {
                 return None;
             }

@@ -8,6 +8,8 @@ use super::*;
 const ACCESS_TOKEN_SECS: Unix = 600;
 /// The longest time that a response is in flight.
 const MAX_LATENCY_SECS: Unix = 60;
+/// A `retry_for` that outlasts every session.
+const UNLIMITED: u32 = u32::MAX;
 
 /// What happens next, after this many seconds.
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +102,7 @@ fn events() -> impl Strategy<Value = Vec<(Unix, Event)>> {
 
 /// Plays the events for an owner alone. `Err`: the owner was logged out.
 fn play(events: &[(Unix, Event)]) -> Result<(), String> {
-    let (mut server, first) = SessionModel::new(0);
+    let (mut server, first) = SessionModel::new(UNLIMITED);
     let mut browser = Browser {
         stored: first,
         due: 0,
@@ -147,7 +149,7 @@ proptest! {
         before in 0_usize..5,
         turns in proptest::collection::vec((any::<bool>(), GRACE_SECS..100 * ACCESS_TOKEN_SECS), 4..40),
     ) {
-        let (mut server, mut owner) = SessionModel::new(0);
+        let (mut server, mut owner) = SessionModel::new(UNLIMITED);
         let mut now = 1_800_000_000;
         for _ in 0..before {
             now += ACCESS_TOKEN_SECS;
@@ -172,7 +174,7 @@ proptest! {
     /// of a copy.
     #[test]
     fn tabs_that_a_browser_restores_stay_signed_in(
-        tabs in proptest::collection::vec((0..GRACE_SECS / 2, 0..GRACE_SECS / 4, 0..GRACE_SECS / 4), 2..20),
+        tabs in proptest::collection::vec((0..DEFAULT_RETRY_SECS / 2, 0..DEFAULT_RETRY_SECS / 4, 0..DEFAULT_RETRY_SECS / 4), 2..20),
     ) {
         let (mut server, mut cookie) = SessionModel::new(0);
         let mut events = Vec::new();
@@ -230,9 +232,34 @@ fn a_short_limit_holds_before_and_after_the_successor_is_used() {
     }
 }
 
+/// Stored sessions without a limit of their own have 0.
+#[test]
+fn by_default_a_spent_token_works_for_a_minute() {
+    for uses_successor in [false, true] {
+        let (mut server, first) = SessionModel::new(0);
+        let second = server.refresh(first, 1000).unwrap();
+        if uses_successor {
+            server.refresh(second, 1030).unwrap();
+        }
+        assert!(server.refresh(first, 1059).is_some(), "{uses_successor}");
+        assert_eq!(server.refresh(first, 1060), None, "{uses_successor}");
+        assert_eq!(server.chain.retry_for, 0);
+    }
+}
+
+#[test]
+fn a_token_whose_exchange_a_failover_has_lost_works_for_another_minute() {
+    let (mut server, first) = SessionModel::new(0);
+    let second = server.refresh(first, 1000).unwrap();
+    server.chain = server.before;
+    server.refresh(second, 2000).unwrap();
+    assert!(server.refresh(first, 2059).is_some());
+    assert_eq!(server.refresh(first, 2060), None);
+}
+
 #[test]
 fn a_failover_after_two_lost_responses_signs_no_one_out() {
-    let (mut server, first) = SessionModel::new(0);
+    let (mut server, first) = SessionModel::new(UNLIMITED);
     // The browser keeps this successor. A later retry replaces it in the table, and that response is lost.
     let kept = server.refresh(first, 1000).unwrap();
     assert_ne!(server.refresh(first, 1000 + GRACE_SECS), Some(kept));

@@ -50,9 +50,9 @@ impl Tokens {
         Ok((TokenId::from_bytes(id), Tags { parent, own }, key_id))
     }
 
-    /// Exchanges a refresh token for its successor. The old token stays valid until the successor is used, so a client
-    /// that got no response can retry. Presenting an even older token shows that it was copied, and revokes the
-    /// session.
+    /// Exchanges a refresh token for its successor. The old token stays valid for a minute by default
+    /// ([`NewToken::retry_for`](crate::NewToken::retry_for)), so a client that got no response can retry. Presenting it
+    /// later shows that it was copied, and revokes the session.
     ///
     /// Cancel safety: cancelling has the same effect as a lost response.
     ///

@@ -52,12 +52,23 @@ async fn late_tab_gets_the_current_successor() {
     let first = setup.tokens[0].create(NewToken::session("alice")).await.unwrap();
     let second = setup.tokens[0].refresh(&first.value).await.unwrap();
     let third = setup.tokens[1].refresh(&second.value).await.unwrap();
-    setup.mesh.clock().skip(Duration::from_secs(100));
+    setup.mesh.clock().skip(Duration::from_secs(45));
     let late = setup.tokens[1].refresh(&first.value).await.unwrap();
     assert_eq!(late.value, third.value);
     setup.mesh.clock().skip(Duration::from_secs(30));
     assert_eq!(refused(setup.tokens[0].refresh(&first.value).await), Refusal::Copied);
     setup.mesh.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_holders_who_refresh_ninety_seconds_apart_are_noticed() {
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    let copied = tokens.create(NewToken::session("alice")).await.unwrap();
+    let next = tokens.refresh(&copied.value).await.unwrap();
+    setup.mesh.clock().skip(Duration::from_secs(90));
+    assert_eq!(refused(tokens.refresh(&copied.value).await), Refusal::Copied);
+    assert_eq!(refused(tokens.refresh(&next.value).await), Refusal::Ended);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -404,7 +404,7 @@ const METRICS: &[Metric] = &[
         .meaning("Duration of SQL statements for token records, including the wait for a connection")
         .alarm("the 99th percentile exceeds what your callers accept, or the share of statements with `error.type` grows"),
     metric(Counter, "authmesh.tokens.copied", "{token}")
-        .meaning("Refresh tokens that were reused after their successor had been used. Their sessions were revoked")
+        .meaning("Refresh tokens that were reused too long after their exchange. Their sessions were revoked")
         .alarm("it grows: refresh tokens were stolen, or a client reuses old tokens"),
     metric(Gauge, "authmesh.tokens.signing_key.age", "s")
         .meaning("Time for which the current signing key has been in use. Absent until the keys are loaded")

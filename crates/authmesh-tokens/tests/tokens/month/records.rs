@@ -261,7 +261,8 @@ impl Users {
 
     pub(super) async fn exercise_sessions(&mut self) -> Result<(), Violation> {
         if self.rng.per_mille(300) {
-            let new = NewToken::session(self.owner());
+            // A user whose response was lost comes back days later.
+            let new = NewToken::session(self.owner()).retry_for(Duration::MAX);
             if let Some(issued) = self.create(new).await? {
                 let values = vec![(issued.value.clone(), 0)];
                 self.sessions.push(Session {

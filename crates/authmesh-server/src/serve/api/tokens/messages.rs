@@ -121,7 +121,7 @@ pub(super) struct CreateRequest {
     /// tokens of this kind.
     ends: Option<String>,
     /// For sessions: how long a refresh token remains valid after its replacement was issued, in seconds. The value
-    /// 0 counts as 1. Default: until the replacement is used.
+    /// 0 counts as 1. Default: 60.
     retry_for_seconds: Option<u64>,
     /// For sessions: also returns a signed access token (JWT) with this `audience`, `lifetime_seconds` and `claims`.
     /// The session remembers these values for its refreshes.
