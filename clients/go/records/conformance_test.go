@@ -290,6 +290,8 @@ func TestInvalidArgumentsChangeNothing(t *testing.T) {
 		"reserved purpose":  code(records.Code{Owner: b.Alice, Purpose: "session"}),
 		"long lifetime":     code(records.Code{Owner: b.Alice, Purpose: "x", Lifetime: 2 * time.Hour}),
 		"misspelled ends":   code(records.Code{Owner: b.Alice, Purpose: "x", Ends: "api_key"}),
+		"plural ends":       code(records.Code{Owner: b.Alice, Purpose: "x", Ends: "sessions"}),
+		"plural kind":       errorOf(b.EndAll(ctx, b.Alice, "links")),
 		"reserved claim":    sign(records.Access{Audience: "a", Claims: map[string]any{"sub": "root"}}),
 		"long access":       sign(records.Access{Audience: "a", Lifetime: 25 * time.Hour}),
 		"no audience":       errorOf(b.Refresh(ctx, session.Value, &records.Access{})),

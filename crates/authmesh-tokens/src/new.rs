@@ -129,8 +129,8 @@ impl NewToken {
         self
     }
 
-    /// How long a refresh token stays valid after its successor was issued. After that, a client that never received
-    /// the successor must sign in again. Counts whole seconds, and at least one. Default: until the successor is used.
+    /// How long a refresh token stays valid after it was first exchanged. A later use revokes the session, so a client
+    /// that never received the successor must sign in again. Counts whole seconds, and at least one. Default: 60 s.
     pub fn retry_for(mut self, time: Duration) -> Self {
         self.retry_for = Some(time);
         self
@@ -247,7 +247,19 @@ pub(crate) fn check_kind(kind: &str) -> Result<(), Error> {
     }
 }
 
+/// As a purpose, `sessions` would match no token, and its revocation would succeed.
+pub(crate) fn reject_plural(kind: &str) -> Result<(), Error> {
+    let normalized = kind.replace('_', "-");
+    match normalized.strip_suffix('s') {
+        Some(singular @ (API_KEY | SESSION | SIGNING_KEY | LINK | CODE)) => Err(Error::Invalid(format!(
+            "`{kind}` is reserved: the kind of token is `{singular}`"
+        ))),
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn check_purpose(purpose: &str) -> Result<(), Error> {
+    reject_plural(purpose)?;
     let is_well_formed = (1..=32).contains(&purpose.len())
         && purpose
             .bytes()

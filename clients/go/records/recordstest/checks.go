@@ -25,6 +25,7 @@ const maxDataBytes = 4096
 var (
 	purposePattern = regexp.MustCompile(`^[a-z0-9_-]{1,32}$`)
 	reservedKinds  = regexp.MustCompile(`^(api[_-]key|session|signing[_-]key)$`)
+	pluralKinds    = regexp.MustCompile(`^(api[_-]key|session|signing[_-]key|link|code)s$`)
 	scopePattern   = regexp.MustCompile(`^[!#-\[\]-~]{1,128}$`)
 	reservedClaims = []string{"iss", "sub", "aud", "exp", "iat", "nbf", "jti", "sid", "scope", "cnf"}
 	// An API key's lifetime is unlimited.
@@ -85,7 +86,9 @@ func checkKind(kind string) *wire.Problem {
 		"a kind must be api-key, session, link, code or a purpose")
 }
 
-func isPurpose(s string) bool { return purposePattern.MatchString(s) && !reservedKinds.MatchString(s) }
+func isPurpose(s string) bool {
+	return purposePattern.MatchString(s) && !reservedKinds.MatchString(s) && !pluralKinds.MatchString(s)
+}
 
 func isSingleUse(kind string) bool { return kind == records.KindLink || kind == records.KindCode }
 

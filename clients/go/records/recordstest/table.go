@@ -141,8 +141,12 @@ func (n *Node) get(request *http.Request) any {
 }
 
 func (n *Node) list(request *http.Request) any {
+	kind := request.FormValue("kind")
+	if p := require(!pluralKinds.MatchString(kind), "a kind of token is written in the singular"); p != nil {
+		return p
+	}
 	list := []wire.Record{}
-	for _, r := range n.findByOwner(request.FormValue("owner"), request.FormValue("kind")) {
+	for _, r := range n.findByOwner(request.FormValue("owner"), kind) {
 		if r.IsLive(n.now) || request.FormValue("live") != "true" {
 			list = append(list, r.Record)
 		}

@@ -97,6 +97,31 @@ async fn new_tokens_have_limits() {
     setup.mesh.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_plural_of_a_kind_is_rejected() {
+    let setup = TokenCluster::in_memory(1).await;
+    let tokens = &setup.tokens[0];
+    for (plural, kind) in [
+        ("sessions", "`session`"),
+        ("api-keys", "`api-key`"),
+        ("api_keys", "`api-key`"),
+        ("links", "`link`"),
+        ("codes", "`code`"),
+    ] {
+        let link = NewToken::link("reset", "alice").also_revokes(plural);
+        for error in [
+            tokens.create(link).await.unwrap_err(),
+            tokens.create(NewToken::code(plural, "alice")).await.unwrap_err(),
+            tokens.revoke_all("alice", plural).await.unwrap_err(),
+            tokens.list_kind("alice", plural).await.unwrap_err(),
+            tokens.list_live("alice", Some(plural)).await.unwrap_err(),
+        ] {
+            assert!(matches!(&error, Error::Invalid(why) if why.contains(kind)), "{error}");
+        }
+    }
+    tokens.create(NewToken::link("address", "alice")).await.unwrap();
+}
+
 #[tokio::test]
 async fn missing_key_ring_is_reported() {
     use authmesh_tokens::WithTokens as _;

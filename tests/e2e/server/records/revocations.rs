@@ -115,7 +115,8 @@ async fn revoking_an_owners_tokens_succeeds_only_if_the_owner_and_kind_exist() {
         ("ann ", "api-key", 0, "revoked 1 token", true),
         ("ann ", "api-key", 0, "revoked 0 tokens", true),
         ("ANN", "api-key", 3, "no record has this owner", true),
-        ("ann", "api-keys", 3, "these kinds: api-key", true),
+        ("ann", "apikey", 3, "these kinds: api-key", true),
+        ("ann", "api-keys", 1, "the kind of token is `api-key`", true),
         ("ann", "session", 0, "revoked 0 tokens", true),
         ("ann\r", "api-key", 0, "revoked 1 token", false),
     ] {
