@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 
 use sqlx::migrate::{Migrate as _, MigrateError, Migration, MigrationType, Migrator};
-use sqlx::{Connection as _, PgConnection, Row as _, SqlSafeStr as _};
+use sqlx::{PgConnection, Row as _, SqlSafeStr as _};
 
+use super::postgres::{Begin, begin};
 use super::{StoreError, privileges};
 
 /// Not sqlx's default table, because crates that share that table reject each other's migrations.
@@ -66,7 +67,7 @@ const RECORD_MIGRATION: &str = "INSERT INTO authmesh_tokens_migrations (version,
 /// Migrates like sqlx's migrator and writes the same records, but also works through a connection pooler: it uses one
 /// transaction, and no named statements.
 pub(super) async fn run_on_postgres(connection: &mut PgConnection) -> Result<(), MigrateError> {
-    let mut transaction = connection.begin().await?;
+    let mut transaction = begin(connection, Begin::ForWrite, None).await?;
     sqlx::raw_sql(LOCK_MIGRATIONS).execute(&mut *transaction).await?;
     transaction.ensure_migrations_table(MIGRATIONS_TABLE).await?;
 
@@ -158,6 +159,7 @@ pub(super) fn has_locale_collation(latest_version: Option<i64>) -> bool {
 #[cfg(test)]
 mod tests {
     use authmesh_test_support::postgres::Postgres;
+    use sqlx::Connection as _;
 
     use super::*;
 

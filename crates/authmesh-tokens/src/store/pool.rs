@@ -15,7 +15,7 @@ use tokio::time::error::Elapsed;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::StoreError;
-use super::postgres::{is_standby, statement_timeout};
+use super::postgres::{ISOLATION_LEVEL, is_standby, statement_timeout};
 use super::server::{NewConnection, Password, Server};
 use super::sql::{is_broken, to_store_error};
 
@@ -461,12 +461,15 @@ impl Checkout {
         self.entry.as_ref().is_some_and(|entry| entry.is_direct)
     }
 
-    /// Returns the connection. On a direct connection this also sets a statement timeout, because the server does not
-    /// notice that a caller has stopped waiting.
+    /// Returns the connection. On a direct connection this also sets the isolation level, and a statement timeout,
+    /// because the server does not notice that a caller has stopped waiting.
     pub(super) async fn connection_with_timeout(&mut self, limit: Duration) -> Result<&mut PgConnection, sqlx::Error> {
         let entry = self.entry.as_mut().ok_or(sqlx::Error::PoolClosed)?;
         if entry.is_direct && entry.timeout != Some(limit) {
-            let set = sqlx::AssertSqlSafe(format!("SET {}", statement_timeout(limit)));
+            let set = sqlx::AssertSqlSafe(format!(
+                "SET {}; SET SESSION CHARACTERISTICS AS TRANSACTION {ISOLATION_LEVEL}",
+                statement_timeout(limit)
+            ));
             sqlx::raw_sql(set).execute(&mut entry.connection).await?;
             entry.timeout = Some(limit);
         }

@@ -17,6 +17,10 @@ use crate::value::TokenId;
 /// How much longer the server's statement timeout is than the caller's timeout.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
 
+/// A write that has waited for another one must see its result. At the stricter levels, which can be the default of a
+/// database or a role, it fails instead.
+pub(super) const ISOLATION_LEVEL: &str = "ISOLATION LEVEL READ COMMITTED";
+
 // SQLSTATE codes.
 const FEATURE_NOT_SUPPORTED: &str = "0A000";
 const READ_ONLY_SQL_TRANSACTION: &str = "25006";
@@ -27,7 +31,7 @@ const NO_ACTIVE_SQL_TRANSACTION: &str = "25P01";
 pub(super) enum Begin {
     /// `BEGIN READ WRITE`, which a standby rejects. A lagging standby may still show a revoked token as valid.
     ForRead,
-    /// Plain `BEGIN`. A read-only server rejects the write itself.
+    /// No access mode. A read-only server rejects the write itself.
     ForWrite,
 }
 
@@ -99,8 +103,8 @@ pub(super) async fn begin(
     caller_timeout: Option<Duration>,
 ) -> Result<Transaction<'_, sqlx::Postgres>, sqlx::Error> {
     let mut begin = match mode {
-        Begin::ForRead => "BEGIN READ WRITE".to_owned(),
-        Begin::ForWrite => "BEGIN".to_owned(),
+        Begin::ForRead => format!("BEGIN {ISOLATION_LEVEL}, READ WRITE"),
+        Begin::ForWrite => format!("BEGIN {ISOLATION_LEVEL}"),
     };
     if let Some(caller_timeout) = caller_timeout {
         begin = format!("{begin}; SET LOCAL {}", statement_timeout(caller_timeout));
