@@ -29,7 +29,7 @@ struct Instruments {
     node_label: KeyValue,
     calls: Counter<u64>,
     query_times: Histogram<f64>,
-    /// Refresh tokens that were presented again after their successor was used, which suggests that they were copied.
+    /// Refresh tokens that were presented again too long after their exchange, which suggests that they were copied.
     reuses: Counter<u64>,
     /// Old rows that the background cleanup (the sweep) has deleted.
     deletions: Counter<u64>,
@@ -189,6 +189,14 @@ impl Store for TimedStore {
         limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
         self.timed("list", self.inner.list(owner, kind, limit))
+    }
+
+    fn get_each<'a>(&'a self, ids: &'a [TokenId]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        self.timed("get", self.inner.get_each(ids))
+    }
+
+    fn list_each<'a>(&'a self, owners: &'a [&'a str]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        self.timed("list", self.inner.list_each(owners))
     }
 
     fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {

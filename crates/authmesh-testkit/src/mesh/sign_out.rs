@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{BoxFuture, UpstreamError, UpstreamFault};
-use authmesh_core::sign_out::{RecordSelector, RecordsResponse, TokenRecords};
+use authmesh_core::sign_out::{RecordQuery, RecordsResponse, RevokedRecords, TokenRecords};
 use authmesh_core::{ProviderResponse, ProviderSessions, SignOutProvider};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -62,13 +62,12 @@ impl TokenRecords for FailingSteps {
         false
     }
 
-    fn revoke<'a>(
-        &'a self,
-        _: Option<&'a str>,
-        _: &'a RecordSelector,
-        _: Instant,
-    ) -> BoxFuture<'a, Option<RecordsResponse>> {
-        let error = self.check(SignOutStep::Records).err();
-        Box::pin(async move { error.map(|error| RecordsResponse::Pending(Some(error.what))) })
+    fn revoke<'a>(&'a self, queries: &'a [RecordQuery<'a>], _: Instant) -> BoxFuture<'a, RevokedRecords> {
+        let errors = queries.iter().map(|_| self.check(SignOutStep::Records).err());
+        let responses = errors.map(|error| Some(RecordsResponse::Pending(Some(error?.what))));
+        Box::pin(std::future::ready(RevokedRecords {
+            responses: responses.collect(),
+            key_revocations: Vec::new(),
+        }))
     }
 }

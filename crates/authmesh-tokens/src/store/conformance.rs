@@ -49,6 +49,7 @@ fn check(is_true: bool, rule: &str) -> Result<(), ConformanceError> {
 pub async fn suite(store: Arc<dyn Store>) -> Result<(), ConformanceError> {
     rows_are_kept_as_they_are(&*store).await?;
     lists_are_ordered(&*store).await?;
+    several_ids_and_owners_are_read_together(&*store).await?;
     pages_follow_each_other(&*store).await?;
     one_swap_of_a_version_succeeds(&store).await?;
     a_row_is_ended_once(&store).await?;
@@ -117,6 +118,35 @@ async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), ConformanceE
     store.insert(&max).await?;
     check(store.get(max.id).await? == Some(max), "the largest values are kept")?;
     delete_owner(store, &first.owner).await
+}
+
+async fn several_ids_and_owners_are_read_together(store: &dyn Store) -> Result<(), ConformanceError> {
+    let (first, second, other) = (new_row("each")?, new_row("each")?, new_row("each")?);
+    let ended = Row {
+        kind: "reset".into(),
+        ended_at: Some(NOW),
+        ..with_new_id(&first)?
+    };
+    for row in [&first, &second, &other, &ended] {
+        store.insert(row).await?;
+    }
+    let are_same =
+        |rows: &[Row], expected: &[&Row]| rows.len() == expected.len() && expected.iter().all(|row| rows.contains(row));
+
+    let rows = store.get_each(&[ended.id, random_id(NOW)?, second.id]).await?;
+    check(
+        are_same(&rows, &[&ended, &second]),
+        "get_each returns the rows with these IDs",
+    )?;
+    let rows = store.list_each(&[&first.owner, "each", &second.owner]).await?;
+    check(
+        are_same(&rows, &[&first, &ended, &second]),
+        "list_each returns all rows of these owners",
+    )?;
+    for row in [first, second, other] {
+        delete_owner(store, &row.owner).await?;
+    }
+    Ok(())
 }
 
 async fn lists_are_ordered(store: &dyn Store) -> Result<(), ConformanceError> {

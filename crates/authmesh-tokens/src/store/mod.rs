@@ -30,6 +30,7 @@ use std::fmt;
 use authmesh_core::ports::BoxFuture;
 use authmesh_proto::time::Unix;
 
+use crate::cache::MAX_ROWS;
 use crate::value::TokenId;
 
 pub use memory::MemoryStore;
@@ -105,14 +106,27 @@ pub enum Sweep<'a> {
 
 /// Storage for the table. [`conformance::suite`] tests an implementation.
 ///
-/// Every method except [`Store::end_each`] and [`Store::sweep`] is atomic. If a method's future is dropped, or it
-/// returns [`StoreError::Unavailable`], its change may still take effect.
+/// Every method is atomic, except [`Store::sweep`] and those whose names end in `_each`. If a method's future is
+/// dropped, or it returns [`StoreError::Unavailable`], its change may still take effect.
 pub trait Store: fmt::Debug + Send + Sync {
     /// Inserts a row. Returns `false`, and changes nothing, if a row with this ID exists.
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>>;
 
     /// Reads a row.
     fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>>;
+
+    /// Reads the rows that have these IDs, in any order. No ID is given twice.
+    ///
+    /// The default calls [`Store::get`] for each ID. With one query instead, a bulk sign-out is much faster.
+    fn get_each<'a>(&'a self, ids: &'a [TokenId]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        Box::pin(async move {
+            let mut rows = Vec::new();
+            for id in ids {
+                rows.extend(self.get(*id).await?);
+            }
+            Ok(rows)
+        })
+    }
 
     /// Reads at most `limit` rows of an owner, newest first, including ended rows. `kind` filters by kind.
     fn list<'a>(
@@ -121,6 +135,19 @@ pub trait Store: fmt::Debug + Send + Sync {
         kind: Option<&'a str>,
         limit: u32,
     ) -> BoxFuture<'a, Result<Vec<Row>, StoreError>>;
+
+    /// Reads all rows of these owners, in any order, including ended rows. No owner is given twice.
+    ///
+    /// The default calls [`Store::list`] for each owner. With one query instead, a bulk sign-out is much faster.
+    fn list_each<'a>(&'a self, owners: &'a [&'a str]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        Box::pin(async move {
+            let mut rows = Vec::new();
+            for owner in owners {
+                rows.extend(list_all(self, owner, None).await?);
+            }
+            Ok(rows)
+        })
+    }
 
     /// Reads at most `limit` rows of all owners whose IDs follow `after`, in ID order.
     fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>>;
@@ -146,8 +173,11 @@ pub trait Store: fmt::Debug + Send + Sync {
         Box::pin(async move {
             let mut ended_ids = Vec::new();
             for row in rows {
-                if end_by_swap(self, row.clone(), now).await? {
-                    ended_ids.push(row.id);
+                match end_by_swap(self, row.clone(), now).await {
+                    Ok(has_ended) => ended_ids.extend(has_ended.then_some(row.id)),
+                    // `Refused` would say that nothing has changed.
+                    Err(StoreError::Refused(why)) if !ended_ids.is_empty() => return Err(StoreError::Unavailable(why)),
+                    Err(error) => return Err(error),
                 }
             }
             Ok(ended_ids)
@@ -169,6 +199,22 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Checks that tokens can be created, read and revoked, without changing anything. The default only reads a row.
     fn probe(&self) -> BoxFuture<'_, Result<(), StoreError>> {
         Box::pin(async move { self.get(TokenId::lower_bound(0)).await.map(drop) })
+    }
+}
+
+/// Reads every row of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it suffices.
+pub(crate) async fn list_all(
+    store: &(impl Store + ?Sized),
+    owner: &str,
+    kind: Option<&str>,
+) -> Result<Vec<Row>, StoreError> {
+    let mut limit = MAX_ROWS as u32;
+    loop {
+        let rows = store.list(owner, kind, limit).await?;
+        if rows.len() < limit as usize {
+            return Ok(rows);
+        }
+        limit = limit.saturating_mul(4);
     }
 }
 
@@ -206,4 +252,11 @@ pub enum StoreError {
     /// The table is missing, or belongs to another version of authmesh.
     #[error("{0}")]
     Table(String),
+}
+
+impl StoreError {
+    /// Whether the write that failed may have taken effect.
+    pub(crate) const fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::Unavailable(_))
+    }
 }

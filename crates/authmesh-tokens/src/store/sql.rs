@@ -446,6 +446,14 @@ impl Store for SqlStore {
         run_statement!(self, list(owner, kind, limit))
     }
 
+    fn get_each<'a>(&'a self, ids: &'a [TokenId]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        run_statement!(self, get_each(ids))
+    }
+
+    fn list_each<'a>(&'a self, owners: &'a [&'a str]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        run_statement!(self, list_each(owners))
+    }
+
     fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
         run_statement!(self, page(after, limit))
     }

@@ -29,6 +29,15 @@ macro_rules! select {
 const GET: &str = select!("WHERE id = $1");
 const LIST: &str = select!("WHERE owner = $1 AND kind = $2 ORDER BY created_at DESC, id LIMIT $3");
 const LIST_ALL: &str = select!("WHERE owner = $1 ORDER BY created_at DESC, id LIMIT $2");
+const GET_EACH_POSTGRES: &str = select!("WHERE id = ANY($1)");
+/// `$1` is a blob as in [`END_EACH_SQLITE`].
+const GET_EACH_SQLITE: &str = select!(
+    "WHERE id IN (WITH RECURSIVE offsets(at) AS (\
+        SELECT 1 UNION ALL SELECT at + 16 FROM offsets WHERE at + 16 <= length($1)) \
+    SELECT substr($1, at, 16) FROM offsets)"
+);
+const LIST_EACH_POSTGRES: &str = select!("WHERE owner = ANY($1)");
+const LIST_EACH_SQLITE: &str = select!("WHERE owner IN (SELECT value FROM json_each($1))");
 const PAGE: &str = select!("WHERE id > $1 ORDER BY id LIMIT $2");
 /// Compare-and-swap: writes the row only if the stored version is one less than the new one.
 const SWAP: &str = "UPDATE authmesh_tokens \
@@ -77,6 +86,8 @@ pub(super) trait Statements {
     fn insert<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool>;
     fn get(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
     fn list<'a>(&'a mut self, owner: &'a str, kind: Option<&'a str>, limit: u32) -> SqlFuture<'a, Vec<Row>>;
+    fn get_each<'a>(&'a mut self, ids: &'a [TokenId]) -> SqlFuture<'a, Vec<Row>>;
+    fn list_each<'a>(&'a mut self, owners: &'a [&'a str]) -> SqlFuture<'a, Vec<Row>>;
     fn page(&mut self, after: TokenId, limit: u32) -> SqlFuture<'_, Vec<Row>>;
     fn swap<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool>;
     fn end<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
@@ -139,6 +150,7 @@ impl<'c> PgSession<'c> {
 macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,
+        $get_each:expr, $list_each:expr, $encode_owners:expr,
         $end:expr, $end_each:expr, $encode_ids:expr, $now:literal, $writers:expr,
         $sweep_expired:expr, $sweep_ended:expr, $sweep_owner:expr
     ) => {
@@ -175,6 +187,18 @@ macro_rules! statements {
                 Box::pin(query.try_map(Row::try_from).fetch_all($connection))
             }
 
+            fn get_each<'a>(&'a mut self, ids: &'a [TokenId]) -> SqlFuture<'a, Vec<Row>> {
+                let $this = self;
+                let query = prepare($get_each, $named).bind($encode_ids(ids.iter().copied()));
+                Box::pin(query.try_map(Row::try_from).fetch_all($connection))
+            }
+
+            fn list_each<'a>(&'a mut self, owners: &'a [&'a str]) -> SqlFuture<'a, Vec<Row>> {
+                let $this = self;
+                let query = prepare($list_each, $named).bind($encode_owners(owners));
+                Box::pin(query.try_map(Row::try_from).fetch_all($connection))
+            }
+
             fn page(&mut self, after: TokenId, limit: u32) -> SqlFuture<'_, Vec<Row>> {
                 let $this = self;
                 let query = prepare(PAGE, $named).bind(uuid(after)).bind(i64::from(limit));
@@ -205,7 +229,7 @@ macro_rules! statements {
             fn end_each<'a>(&'a mut self, rows: &'a [Row], now: Unix) -> SqlFuture<'a, Vec<TokenId>> {
                 let $this = self;
                 let query = prepare($end_each, $named)
-                    .bind($encode_ids(rows))
+                    .bind($encode_ids(rows.iter().map(|row| row.id)))
                     .bind(now.cast_signed());
                 let query = query.try_map(|row: $row| row.try_get(0).map(token_id));
                 Box::pin(query.fetch_all($connection))
@@ -287,6 +311,9 @@ statements!(
     PgRow,
     |this| &mut *this.connection,
     this.is_named,
+    GET_EACH_POSTGRES,
+    LIST_EACH_POSTGRES,
+    Vec::from,
     END_POSTGRES,
     END_EACH_POSTGRES,
     id_array,
@@ -301,6 +328,9 @@ statements!(
     SqliteRow,
     |this| &mut *this,
     true,
+    GET_EACH_SQLITE,
+    LIST_EACH_SQLITE,
+    json_array,
     END_SQLITE,
     END_EACH_SQLITE,
     id_blob,
@@ -319,12 +349,16 @@ const fn token_id(id: Uuid) -> TokenId {
     TokenId::from_bytes(id.into_bytes())
 }
 
-fn id_array(rows: &[Row]) -> Vec<Uuid> {
-    rows.iter().map(|row| uuid(row.id)).collect()
+fn id_array(ids: impl Iterator<Item = TokenId>) -> Vec<Uuid> {
+    ids.map(uuid).collect()
 }
 
-fn id_blob(rows: &[Row]) -> Vec<u8> {
-    rows.iter().flat_map(|row| *row.id.as_bytes()).collect()
+fn id_blob(ids: impl Iterator<Item = TokenId>) -> Vec<u8> {
+    ids.flat_map(|id| *id.as_bytes()).collect()
+}
+
+fn json_array(strings: &[&str]) -> String {
+    serde_json::Value::from(strings).to_string()
 }
 
 fn prepare<D: Database + HasStatementCache>(statement: &'static str, named: bool) -> Query<'static, D, D::Arguments> {

@@ -8,12 +8,20 @@ use authmesh_core::WriteOptions;
 use super::Tokens;
 use crate::cache::{MAX_OWNERS_PER_WRITE, MAX_ROWS};
 use crate::error::Error;
-use crate::store::Row;
+use crate::store::{Row, StoreError};
+
+/// Whether rows are known to have ended.
+#[derive(Clone, Copy)]
+pub(super) enum Certainty {
+    Confirmed,
+    /// The database's response was lost. If the rows have ended, no later call reports them.
+    Unknown,
+}
 
 impl Tokens {
     /// Returns `false` if the row had already ended, or is gone.
     pub(super) async fn set_ended_at(&self, row: Row) -> Result<bool, Error> {
-        Ok(self.end_rows(WriteOptions::default(), vec![row], |_| {}).await? > 0)
+        Ok(self.end_rows(WriteOptions::default(), vec![row], |_, _| {}).await? > 0)
     }
 
     /// Returns how many rows this call has ended. `report` gets them after each query, even if the caller has given up.
@@ -21,7 +29,7 @@ impl Tokens {
         &self,
         rules: WriteOptions,
         mut rows: Vec<Row>,
-        report: impl Fn(&[&Row]) + Clone + Send + 'static,
+        report: impl Fn(&[&Row], Certainty) + Clone + Send + 'static,
     ) -> Result<u64, Error> {
         rows.sort_by(|a, b| a.owner.cmp(&b.owner));
         let rows_by_owner: Vec<_> = rows.chunk_by(|a, b| a.owner == b.owner).collect();
@@ -37,8 +45,13 @@ impl Tokens {
             let end_group = async move {
                 let mut count = 0;
                 for chunk in rows.chunks(MAX_ROWS) {
-                    let ended_ids: HashSet<_> = store.end_each(chunk, now).await?.into_iter().collect();
-                    report(&Vec::from_iter(chunk.iter().filter(|row| ended_ids.contains(&row.id))));
+                    let result = store.end_each(chunk, now).await;
+                    if result.as_ref().is_err_and(StoreError::is_outcome_unknown) {
+                        report(&Vec::from_iter(chunk), Certainty::Unknown);
+                    }
+                    let ended_ids: HashSet<_> = result?.into_iter().collect();
+                    let ended_rows = Vec::from_iter(chunk.iter().filter(|row| ended_ids.contains(&row.id)));
+                    report(&ended_rows, Certainty::Confirmed);
                     count += ended_ids.len() as u64;
                 }
                 Ok(count)

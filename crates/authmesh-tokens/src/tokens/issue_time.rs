@@ -65,7 +65,10 @@ impl Tokens {
                 .wait_while(deadline, |at| self.key_revocation(row, at).is_some())
                 .await
                 .ok_or_else(still_revoked),
-            _ => Ok(now),
+            _ => self
+                .wait_while(deadline, |at| self.link_revocation(&row.owner, at).is_some())
+                .await
+                .ok_or_else(still_revoked),
         }
     }
 

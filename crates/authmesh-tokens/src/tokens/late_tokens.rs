@@ -3,39 +3,51 @@
 use authmesh_core::RevocationRequest;
 use authmesh_proto::time::Unix;
 
+use super::candidates::Selection;
 use super::{RevocationTarget, Tokens};
 use crate::error::Error;
 use crate::new::DAY;
 use crate::record::SESSION;
 use crate::store::Row;
 
-/// A repeated refresh issues tokens for two minutes without writing its row. The rest allows for clocks.
+/// A repeated refresh issues tokens for up to two minutes without writing its row. The rest allows for clocks.
 const MAX_ISSUE_AFTER_USE_SECS: Unix = 300;
 /// `ended_at` is taken before the write waits for the cache and the database, and a token can be dated ahead.
 const MAX_ISSUE_AFTER_END_SECS: Unix = 60;
 
+/// The records of one kind that a sign-out has revoked.
+pub(super) struct LateTokenSearch<'a> {
+    pub(super) target: RevocationTarget<'a>,
+    pub(super) kind: &'static str,
+    pub(super) cutoff: Unix,
+}
+
 impl Tokens {
-    /// The revocations by ID that cover those tokens. Reads the rows again, and includes those that other calls have
-    /// ended, so that no refresh goes unnoticed.
+    /// For each search, the revocations by ID that cover those tokens. Reads the rows again, and includes those that
+    /// other calls have ended, so that no refresh goes unnoticed.
     pub(super) async fn revocations_of_late_tokens(
         &self,
-        target: RevocationTarget<'_>,
-        kind: &str,
-        cutoff: Unix,
-    ) -> Result<Vec<RevocationRequest>, Error> {
-        let mut revocations = Vec::new();
+        searches: &[LateTokenSearch<'_>],
+    ) -> Result<Vec<Vec<RevocationRequest>>, Error> {
+        let selections: Vec<_> = searches.iter().map(|search| Selection::from(search.target)).collect();
+        let mut lists = vec![Vec::new(); searches.len()];
         let mut after = None;
         loop {
-            let page = self.read_candidates(target, after).await?;
+            let page = self.read_candidates(&selections, after).await?;
             let now = self.now();
-            let rows = page.rows.iter().filter(|row| {
-                row.kind == kind && may_have_late_token(row, cutoff, now) && self.record_revocation(row).is_some()
-            });
-            revocations.extend(rows.flat_map(|row| self.revocations_by_id(row.id, Some(kind))));
+            for ((search, selection), list) in searches.iter().zip(&selections).zip(&mut lists) {
+                let rows = page.rows.iter().filter(|row| {
+                    row.kind == search.kind
+                        && selection.contains(row)
+                        && may_have_late_token(row, search.cutoff, now)
+                        && self.record_revocation(row).is_some()
+                });
+                list.extend(rows.flat_map(|row| self.revocations_by_id(row.id, Some(search.kind))));
+            }
 
             after = page.next;
             if after.is_none() {
-                return Ok(revocations);
+                return Ok(lists);
             }
         }
     }

@@ -2,6 +2,7 @@
 //! `kind` of its row. Consuming one can also revoke its owner's tokens of one other kind, as a password reset revokes
 //! sessions.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use authmesh_proto::crypto::SealKeyId;
@@ -9,14 +10,13 @@ use authmesh_proto::time::Unix;
 
 use super::Tokens;
 use super::revoke::audit_key_revocation;
-use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
 use crate::new::check_owner;
 use crate::record::{API_KEY, CODE, LINK, Record, RowData, SESSION, Secret};
 use crate::ring::Ring;
 #[cfg(feature = "sql")]
 use crate::store::{Connection, to_store_error};
-use crate::store::{MAX_SWAP_ATTEMPTS, Row};
+use crate::store::{MAX_SWAP_ATTEMPTS, Row, StoreError};
 use crate::value::{Brand, TokenId, Value, ValueKind, constant_time_eq, digest, random};
 
 /// How many times a user may try to enter a code.
@@ -94,11 +94,20 @@ impl Tokens {
             .record;
 
         if record.is_live(self.now()) {
+            self.reject_revoked_link(&record.owner, record.created_at)?;
             Ok(record)
         } else if record.ended_at.is_some() {
             Err(Error::Refused(Refusal::Ended))
         } else {
             Err(Error::Refused(Refusal::Expired))
+        }
+    }
+
+    /// A revocation is in effect before the row has ended.
+    fn reject_revoked_link(&self, owner: &str, created_at: Unix) -> Result<(), Error> {
+        match self.link_revocation(owner, created_at) {
+            Some(_) => Err(Error::Refused(Refusal::Ended)),
+            None => Ok(()),
         }
     }
 
@@ -127,6 +136,7 @@ impl Tokens {
             let (id, digest) = self.parse_link(value)?;
             let now = self.now();
             let row = validate_link(self.store().get(id).await?, purpose, &digest, now)?;
+            self.reject_revoked_link(&row.owner, row.created_at)?;
             self.consume_row(row, now).await
         };
         self.count_call("consume", "link", attempt.await)
@@ -150,6 +160,7 @@ impl Tokens {
         let now = self.now();
         let row = connection.row(id).await.map_err(|error| to_store_error(&error))?;
         let row = validate_link(row, purpose, &digest, now)?;
+        self.reject_revoked_link(&row.owner, row.created_at)?;
 
         self.0.cache.suspend_caching(&row.owner).await?;
         let kinds = kinds_to_revoke(&row);
@@ -191,7 +202,7 @@ impl Tokens {
             let rows = store.list(owner, Some(purpose), 16).await?;
             let (row, guesses, mac) = rows
                 .into_iter()
-                .filter(|row| row.is_live(now))
+                .filter(|row| row.is_live(now) && self.covering_revocation(row).is_none())
                 .find_map(|row| match Secret::from_row(&row) {
                     Some(Secret::Code { guesses, mac }) => Some((row, guesses, mac)),
                     _ => None,
@@ -242,37 +253,56 @@ impl Tokens {
         let row_by_row_kind = goes_row_by_row.then(|| std::mem::replace(&mut kinds[1], row.kind.clone()));
         let revoked_kind = kinds[1].clone();
 
-        // `store.end` returns the IDs of links and API keys together. List the links, to audit only the API keys.
-        let links = if revoked_kind == API_KEY {
-            store.list(&owner, Some(&row.kind), MAX_ROWS as u32).await?
+        // `store.end` returns the IDs of links and API keys together, and none if its response is lost.
+        let earlier_rows = if revoked_kind == API_KEY {
+            self.list_all(&owner, None).await?
         } else {
             Vec::new()
         };
-        let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
-        let ended_ids: Vec<TokenId> = self.0.cache.write_and_invalidate(&row.owner, end).await?;
-        if revoked_kind == API_KEY {
-            for id in &ended_ids {
-                if links.iter().all(|link| link.id != *id) {
-                    audit_key_revocation(*id, "its owner used a link or code");
-                }
-            }
-        }
-        let record = confirm_consumed(row, &ended_ids, now)?;
+        let end = async move { Ok(store.end(&owner, [&kinds[0], &kinds[1]], now).await) };
+        let result = self.0.cache.write_and_invalidate(&row.owner, end).await?;
 
+        // Nodes may have cached verdicts for the ended tokens, so the cluster needs revocations too. If the outcome is
+        // unknown, the link may be used up, and then no retry would make them.
+        let is_unknown = result.as_ref().is_err_and(StoreError::is_outcome_unknown);
         let mut confirmed = true;
-        if [API_KEY, SESSION].contains(&&*revoked_kind) {
-            // Nodes may have cached verdicts for these tokens, so the cluster needs revocations too.
-            confirmed &= self
-                .revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(&*revoked_kind))))
-                .await?;
+        if revoked_kind == API_KEY && (result.is_ok() || is_unknown) {
+            let ended_ids = result.as_deref().unwrap_or_default();
+            confirmed &= self.revoke_keys_of_link(&earlier_rows, ended_ids, now).await?;
         }
+        if revoked_kind == SESSION && is_unknown {
+            self.revoke_access_tokens(&row.owner).await?;
+        }
+
+        let ended_ids = result?;
+        let record = confirm_consumed(row, &ended_ids, now)?;
         if revoked_kind == SESSION {
+            confirmed &= self
+                .revoke_in_mesh(ended_ids.iter().map(|id| (*id, Some(SESSION))))
+                .await?;
             confirmed &= self.revoke_access_tokens(&record.owner).await?;
         }
         if let Some(kind) = row_by_row_kind {
             confirmed &= self.revoke_each(&record.owner, Some(&kind)).await?.confirmed;
         }
         Ok(Consumption { record, confirmed })
+    }
+
+    /// Audits and revokes the API keys that were live before a link's write, and those that only the write has found.
+    /// Returns whether the cluster confirmed.
+    async fn revoke_keys_of_link(&self, earlier_rows: &[Row], ended_ids: &[TokenId], now: Unix) -> Result<bool, Error> {
+        let mut ids: BTreeSet<_> = ended_ids.iter().copied().collect();
+        for row in earlier_rows {
+            if row.kind != API_KEY {
+                ids.remove(&row.id);
+            } else if row.is_live(now) {
+                ids.insert(row.id);
+            }
+        }
+        for id in &ids {
+            audit_key_revocation(*id, "its owner used a link or code");
+        }
+        self.revoke_in_mesh(ids.iter().map(|id| (*id, Some(API_KEY)))).await
     }
 }
 

@@ -2,6 +2,7 @@
 //! single-use links and one-time codes.
 
 mod background;
+mod candidates;
 mod end;
 mod import;
 mod issue_time;
@@ -32,11 +33,11 @@ use self::issue_time::MAX_CUTOFF_WAIT;
 use crate::access::Access;
 use crate::cache::{CachedRecord, MAX_ROWS, RecordCache};
 use crate::error::Error;
-use crate::new::{HOUR, NewToken, TokenType};
+use crate::new::{HOUR, NewToken, TokenType, reject_plural};
 use crate::record::{Record, SESSION, SIGNING_KEY, Secret, with_json_field};
 use crate::refresh::{Chain, Tags};
 use crate::signing::{Claims, SigningKeys};
-use crate::store::{Row, Store, StoreError};
+use crate::store::{Row, Store, StoreError, list_all};
 use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
@@ -180,17 +181,8 @@ impl Tokens {
         &self.0.table.store
     }
 
-    /// Reads every row of an owner, newest first. [`Store::list`] has no cursor, so the limit grows until it is not
-    /// reached.
     async fn list_all(&self, owner: &str, kind: Option<&str>) -> Result<Vec<Row>, StoreError> {
-        let mut limit = MAX_ROWS as u32;
-        loop {
-            let rows = self.store().list(owner, kind, limit).await?;
-            if rows.len() < limit as usize {
-                return Ok(rows);
-            }
-            limit = limit.saturating_mul(4);
-        }
+        list_all(&**self.store(), owner, kind).await
     }
 
     /// The time, corrected for the skew of this node's clock against those of Redis and the database.
@@ -219,7 +211,7 @@ impl Tokens {
     /// Creates a token. Its value is returned only once.
     ///
     /// A revocation of a user covers its whole second. Right after one, this call waits for up to 2 s, so that
-    /// the new session or API key is valid.
+    /// the new token is valid.
     ///
     /// Cancel safety: the token may exist, but its value is lost.
     ///
@@ -368,7 +360,7 @@ impl Tokens {
                     parent: [0; 8],
                     own: random()?,
                 };
-                // `retry_for` limits how long a refresh can be retried. It is stored as 0 for no limit.
+                // `retry_for` limits how long a refresh can be retried. It is stored as 0 for the default.
                 let retry_for = new
                     .retry_for
                     .map_or(0, |time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1));
@@ -410,8 +402,9 @@ impl Tokens {
     /// Like [`Tokens::list`], for one kind: `api-key`, `session`, `link`, `code`, or a purpose such as `reset`.
     ///
     /// # Errors
-    /// As [`Tokens::get`].
+    /// As [`Tokens::get`]. [`Error::Invalid`] for a plural, such as `sessions`.
     pub async fn list_kind(&self, owner: &str, kind: &str) -> Result<Vec<Record>, Error> {
+        reject_plural(kind)?;
         self.list_matching(owner, |cached| cached.has_kind(kind)).await
     }
 
@@ -419,8 +412,9 @@ impl Tokens {
     /// or expired.
     ///
     /// # Errors
-    /// As [`Tokens::get`].
+    /// As [`Tokens::list_kind`].
     pub async fn list_live(&self, owner: &str, kind: Option<&str>) -> Result<Vec<Record>, Error> {
+        kind.map_or(Ok(()), reject_plural)?;
         let now = self.now();
         let matches =
             |cached: &CachedRecord| cached.record.is_live(now) && kind.is_none_or(|kind| cached.has_kind(kind));

@@ -1,5 +1,6 @@
 //! Revokes the tokens of an owner: those of one kind, or all of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use authmesh_core::{CommitState, RevocationRequest, Subject, WriteOptions};
@@ -63,10 +64,10 @@ impl Tokens {
         // Access tokens and cached verdicts can outlive the end of their record by a day.
         let may_still_be_accepted = |record: &&Record| {
             let is_recent = |at: Unix| now < at.saturating_add(DAY.as_secs());
-            record.kind == kind && record.ended_at.is_none_or(is_recent)
+            record.ended_at.is_none_or(is_recent)
         };
-        let cached_records = match self.0.cache.by_owner(owner).await {
-            Ok(cached_records) => cached_records,
+        let all_records = match self.records_of_kind(owner, kind).await {
+            Ok(records) => records,
             Err(error) if kind == SESSION => {
                 // The session IDs cannot be read, so revoke the access tokens by their subject, which is the owner.
                 let subject = Subject::exact(self.0.signing.issuer(), owner);
@@ -77,16 +78,18 @@ impl Tokens {
             Err(error) => return Err(error),
         };
 
-        let records = || {
-            cached_records
-                .iter()
-                .map(|cached| &cached.record)
-                .filter(may_still_be_accepted)
-        };
-        let revoked_ids: Vec<TokenId> = records().map(|record| record.id).collect();
+        let records = || all_records.iter().filter(may_still_be_accepted);
+        let revoked_ids: BTreeSet<TokenId> = records().map(|record| record.id).collect();
         let mut confirmed = self
             .revoke_in_mesh(revoked_ids.iter().map(|id| (*id, Some(kind))))
             .await?;
+        let audit = |id: &TokenId| {
+            if kind == API_KEY {
+                audit_key_revocation(*id, "all keys of its owner were revoked");
+            }
+        };
+        // Before the write, whose response may be lost.
+        revoked_ids.iter().for_each(audit);
 
         let store = Arc::clone(self.store());
         let owner_id = owner.to_owned();
@@ -100,13 +103,9 @@ impl Tokens {
             .await
             .map_err(Error::with_revocation_in_effect)?;
 
-        // Tokens that were created meanwhile, or that were beyond the `MAX_ROWS` limit of the cached list.
+        // Tokens that were created meanwhile.
         let missed_ids = ended_ids.iter().filter(|id| !revoked_ids.contains(id));
-        if kind == API_KEY {
-            for id in revoked_ids.iter().chain(missed_ids.clone()) {
-                audit_key_revocation(*id, "all keys of its owner were revoked");
-            }
-        }
+        missed_ids.clone().for_each(audit);
         confirmed &= self.revoke_in_mesh(missed_ids.map(|id| (*id, Some(kind)))).await?;
 
         // Another node may have seen the revocation and updated the rows first.
@@ -234,16 +233,21 @@ impl Tokens {
     /// When the records are not cached and the database is unavailable.
     #[doc(hidden)]
     pub async fn api_keys(&self, owner: &str) -> Result<Vec<Record>, Error> {
+        self.records_of_kind(owner, API_KEY).await
+    }
+
+    /// Reads the table only if the cached list was cut off.
+    async fn records_of_kind(&self, owner: &str, kind: &str) -> Result<Vec<Record>, Error> {
         let mut records = self.list(owner).await?;
         if records.len() >= MAX_ROWS {
             records = self
-                .list_all(owner, Some(API_KEY))
+                .list_all(owner, Some(kind))
                 .await?
                 .into_iter()
                 .map(Record::from)
                 .collect();
         }
-        records.retain(|record| record.kind == API_KEY);
+        records.retain(|record| record.kind == kind);
         Ok(records)
     }
 
@@ -278,7 +282,7 @@ impl Tokens {
             confirmed,
             spared: None,
         };
-        self.end_rows(WriteOptions::default(), rows, |_| {}).await?;
+        self.end_rows(WriteOptions::default(), rows, |_, _| {}).await?;
         Ok(outcome)
     }
 

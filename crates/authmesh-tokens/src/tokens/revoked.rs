@@ -16,14 +16,15 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Tokens;
 use super::background::POLL_INTERVAL;
+use super::candidates::Selection;
+use super::end::Certainty;
 use crate::access::Access;
-use crate::cache::MAX_ROWS;
 use crate::error::{Error, Refusal};
-use crate::record::{API_KEY, RowData, SESSION, Secret};
+use crate::record::{API_KEY, RowData, SESSION, SIGNING_KEY, Secret};
 use crate::signing::Claims;
-use crate::source::{imported_id, key_claims};
+use crate::source::key_claims;
 use crate::store::Row;
-use crate::value::{TokenId, api_key_id, digest};
+use crate::value::TokenId;
 
 const MIN_SCAN_PAUSE: Duration = Duration::from_secs(2);
 /// The longest time between two scans of the table. A revocation lasts hours longer, so no scan misses it.
@@ -40,10 +41,9 @@ pub enum RevocationTarget<'a> {
     Value(&'a str),
     /// An API key by its `jti`, or a session by its `sid`.
     Id(&'a str),
-    /// All API keys or sessions of a user.
+    /// All records of a user.
     Owner(&'a str),
-    /// The API keys and sessions of all users, after a revocation by claim, by client or of a whole issuer. This scans
-    /// the table.
+    /// The records of all users, after a revocation by claim, by client or of a whole issuer. This scans the table.
     All,
 }
 
@@ -56,19 +56,50 @@ pub struct ScanReport {
     pub unknown_sessions: u64,
 }
 
-/// What a scan waits for before it ends a page of rows.
-#[derive(Clone, Copy)]
-pub(super) struct ScanWaits {
-    pub(super) for_cache: WriteOptions,
-    /// Whether to wait until the page's API keys are revoked by their IDs. Otherwise a task of its own does that.
-    pub(super) for_key_revocations: bool,
+/// A scan for the revoked records of several targets. It keeps its results if it fails or is cancelled.
+pub(super) struct Scan<'a> {
+    selections: Vec<Selection<'a>>,
+    /// One for each target.
+    pub(super) findings: Vec<Findings>,
+    pub(super) write_options: WriteOptions,
+    /// If set, this collects the revocations of API keys by their IDs, and the caller has to make them.
+    pub(super) key_revocations: Option<Vec<RevocationRequest>>,
+    ended: u64,
 }
 
-/// One page of the rows that a revocation can cover.
-pub(super) struct Candidates {
-    pub(super) rows: Vec<Row>,
-    /// `None` on the last page.
-    pub(super) next: Option<TokenId>,
+/// What a scan has found for one target.
+#[derive(Clone, Copy)]
+pub(super) struct Findings {
+    /// Whether the target is a value that belongs to no API key.
+    pub(super) is_unknown: bool,
+    /// See [`ScanReport::unknown_sessions`].
+    pub(super) unknown_sessions: u64,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(targets: impl IntoIterator<Item = RevocationTarget<'a>>) -> Self {
+        let selections: Vec<_> = targets.into_iter().map(Selection::from).collect();
+        let findings = selections.iter().map(|selection| Findings {
+            is_unknown: matches!(selection, Selection::Key(_)),
+            unknown_sessions: 0,
+        });
+        Self {
+            findings: findings.collect(),
+            selections,
+            write_options: WriteOptions::default(),
+            key_revocations: None,
+            ended: 0,
+        }
+    }
+
+    fn count(&mut self, row: &Row, is_unknown_session: bool) {
+        for (selection, findings) in self.selections.iter().zip(&mut self.findings) {
+            if selection.contains(row) {
+                findings.is_unknown = false;
+                findings.unknown_sessions += u64::from(is_unknown_session);
+            }
+        }
+    }
 }
 
 impl fmt::Debug for RevocationTarget<'_> {
@@ -114,80 +145,32 @@ impl Tokens {
     /// As [`Tokens::apply_revocations`].
     #[doc(hidden)]
     pub async fn scan_revoked(&self, target: RevocationTarget<'_>) -> Result<ScanReport, Error> {
-        let waits = ScanWaits {
-            for_cache: WriteOptions::default(),
-            for_key_revocations: true,
-        };
-        self.scan_revoked_with(waits, target).await
+        let mut scan = Scan::new([target]);
+        self.run_scan(&mut scan).await?;
+        let findings = scan.findings[0];
+        if findings.is_unknown {
+            return Err(Error::Refused(Refusal::Unknown));
+        }
+        Ok(ScanReport {
+            ended: scan.ended,
+            unknown_sessions: findings.unknown_sessions,
+        })
     }
 
-    /// [`Tokens::scan_revoked`] with other waits.
-    pub(super) async fn scan_revoked_with(
-        &self,
-        waits: ScanWaits,
-        target: RevocationTarget<'_>,
-    ) -> Result<ScanReport, Error> {
-        let mut total = ScanReport::default();
+    pub(super) async fn run_scan(&self, scan: &mut Scan<'_>) -> Result<(), Error> {
         let mut after = None;
         loop {
             let started_at = Instant::now();
-            let page = self.read_candidates(target, after).await?;
-            let report = self.revoke_covered(waits, page.rows).await?;
-            total.ended += report.ended;
-            total.unknown_sessions += report.unknown_sessions;
+            let page = self.read_candidates(&scan.selections, after).await?;
+            self.revoke_covered(scan, page.rows).await?;
 
             after = page.next;
             if after.is_none() {
-                return Ok(total);
+                return Ok(());
             }
             // Leave the database idle for as long as this page took.
             sleep(started_at.elapsed()).await;
         }
-    }
-
-    /// Reads the rows that a revocation of `target` can cover, even if they have ended. `after` is the previous page's
-    /// [`Candidates::next`].
-    pub(super) async fn read_candidates(
-        &self,
-        target: RevocationTarget<'_>,
-        after: Option<TokenId>,
-    ) -> Result<Candidates, Error> {
-        let store = self.store();
-        let mut next = None;
-        let rows = match target {
-            RevocationTarget::Value(value) => {
-                let value = value.trim();
-                let row = match api_key_id(value) {
-                    Some(id) => store.get(id).await?,
-                    None => None,
-                };
-                // An API key that was imported from another system contains no ID, so its ID is derived from its hash.
-                let row = match row {
-                    None => store.get(imported_id(&digest(value))).await?,
-                    row => row,
-                };
-                let row = row.filter(|row| row.kind == API_KEY);
-                vec![row.ok_or(Error::Refused(Refusal::Unknown))?]
-            }
-            RevocationTarget::Id(id) => match id.parse() {
-                Ok(id) => store.get(id).await?.into_iter().collect(),
-                Err(_) => Vec::new(),
-            },
-            RevocationTarget::Owner(owner) => {
-                let mut rows = self.list_all(owner, Some(API_KEY)).await?;
-                rows.extend(self.list_all(owner, Some(SESSION)).await?);
-                rows
-            }
-            // A revocation has only a keyed hash of its target, which cannot be looked up.
-            RevocationTarget::All => {
-                // An ID starts with its row's deletion time, so this skips the rows that are due for deletion.
-                let after = after.unwrap_or_else(|| TokenId::lower_bound(self.now()));
-                let rows = store.page(after, MAX_ROWS as u32).await?;
-                next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
-                rows
-            }
-        };
-        Ok(Candidates { rows, next })
     }
 
     /// Returns the session ID of a refresh token from this table, even if the session has ended.
@@ -206,8 +189,18 @@ impl Tokens {
         match &*row.kind {
             API_KEY => self.key_revocation(row, row.created_at),
             SESSION => self.session_revocation(row, RowData::from_row(row).access.as_ref()),
-            _ => None,
+            SIGNING_KEY => None,
+            _ => self.link_revocation(&row.owner, row.created_at),
         }
+    }
+
+    /// Links and codes have no issuer of their own. They are revoked if their owner is revoked at both issuers, because
+    /// a mere sign-out of the sessions must not cancel a link that confirms an address.
+    pub(super) fn link_revocation(&self, owner: &str, created_at: Unix) -> Option<ScopeKind> {
+        let values = [(ScopeKind::Subject, owner.as_bytes())];
+        let no_claims = || b"{}".to_vec();
+        let revocation = |issuer| self.0.mesh.revoked_by_claims(issuer, created_at, &values, &no_claims);
+        revocation(self.issuer_of_api_keys()).and_then(|_| revocation(self.issuer()))
     }
 
     pub(super) fn key_revocation(&self, row: &Row, created_at: Unix) -> Option<ScopeKind> {
@@ -250,18 +243,14 @@ impl Tokens {
     }
 
     /// Ends those of `rows` that an active revocation covers.
-    async fn revoke_covered(&self, waits: ScanWaits, rows: Vec<Row>) -> Result<ScanReport, Error> {
+    async fn revoke_covered(&self, scan: &mut Scan<'_>, rows: Vec<Row>) -> Result<(), Error> {
         let now = self.now();
-        let mut report = ScanReport::default();
         let mut covered_rows = Vec::new();
         for row in rows {
-            match self.covering_revocation(&row) {
-                Some(kind) => covered_rows.push((kind, row)),
-                None if row.kind == SESSION && row.is_live(now) && RowData::from_row(&row).access.is_none() => {
-                    report.unknown_sessions += 1;
-                }
-                None => {}
-            }
+            let kind = self.covering_revocation(&row);
+            let is_live_session = kind.is_none() && row.kind == SESSION && row.is_live(now);
+            scan.count(&row, is_live_session && RowData::from_row(&row).access.is_none());
+            covered_rows.extend(kind.map(|kind| (kind, row)));
         }
 
         // The `iat` of a cached API key is the time of its database query. A node that received the revocation late may
@@ -272,24 +261,17 @@ impl Tokens {
             .filter(|(kind, row)| row.kind == API_KEY && kind.compares_time())
             .flat_map(|(_, row)| self.revocations_by_id(row.id, Some(API_KEY)))
             .collect();
-        if waits.for_key_revocations {
-            self.clone().revoke_keys_by_id(key_revocations).await;
-        } else if !key_revocations.is_empty() {
-            tokio::spawn(self.clone().revoke_keys_by_id(key_revocations));
+        if let Some(collected) = &mut scan.key_revocations {
+            collected.extend(key_revocations);
+        } else if let Err(error) = self.0.mesh.sign_outs().revoke_in_spare_room(&key_revocations).await {
+            tracing::warn!(target: "authmesh::tokens", %error, "could not revoke API keys by their IDs; their records are terminated anyway");
         }
 
         let kinds: Arc<HashMap<_, _>> = Arc::new(covered_rows.iter().map(|(kind, row)| (row.id, *kind)).collect());
         let rows = covered_rows.into_iter().map(|(_, row)| row).collect();
-        report.ended = self
-            .end_rows(waits.for_cache, rows, move |rows| audit_ended(rows, &kinds))
-            .await?;
-        Ok(report)
-    }
-
-    async fn revoke_keys_by_id(self, revocations: Vec<RevocationRequest>) {
-        if let Err(error) = self.0.mesh.sign_outs().revoke_in_spare_room(&revocations).await {
-            tracing::warn!(target: "authmesh::tokens", %error, "could not revoke API keys by their IDs; their records are terminated anyway");
-        }
+        let audit = move |rows: &[&Row], certainty| audit_ended(rows, &kinds, certainty);
+        scan.ended += self.end_rows(scan.write_options, rows, audit).await?;
+        Ok(())
     }
 
     /// Ends the rows that new revocations cover, until the node shuts down.
@@ -319,7 +301,11 @@ impl Tokens {
 }
 
 /// `kinds` has the kind of revocation that covers each row.
-fn audit_ended(rows: &[&Row], kinds: &HashMap<TokenId, ScopeKind>) {
+fn audit_ended(rows: &[&Row], kinds: &HashMap<TokenId, ScopeKind>, certainty: Certainty) {
+    let verb = match certainty {
+        Certainty::Confirmed => "terminated",
+        Certainty::Unknown => "may have terminated",
+    };
     let mut sessions = 0;
     for row in rows {
         match kinds.get(&row.id) {
@@ -328,11 +314,11 @@ fn audit_ended(rows: &[&Row], kinds: &HashMap<TokenId, ScopeKind>) {
             kind => tracing::info!(
                 target: "authmesh::audit",
                 id = %row.id, of = row.kind, by = kind.map(|kind| kind.as_str()),
-                "terminated the record of a revoked token"
+                "{verb} the record of a revoked token"
             ),
         }
     }
     if sessions > 0 {
-        tracing::info!(target: "authmesh::audit", sessions, "terminated all sessions of a revoked issuer");
+        tracing::info!(target: "authmesh::audit", sessions, "{verb} all sessions of a revoked issuer");
     }
 }

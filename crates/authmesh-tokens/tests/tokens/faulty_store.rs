@@ -48,6 +48,10 @@ pub(crate) struct FaultyStore {
     latency: Option<Duration>,
     /// Whether the database is down for this node.
     pub(crate) is_down: Arc<AtomicBool>,
+    /// Whether the next update takes effect, but fails.
+    pub(crate) loses_next_response: Arc<AtomicBool>,
+    /// Whether scans of the whole table hang, so that they do not race with a sign-out.
+    pub(crate) blocks_scans: Arc<AtomicBool>,
     /// Number of calls, without those of background tasks.
     pub(crate) calls: Arc<AtomicUsize>,
 }
@@ -101,7 +105,11 @@ impl FaultyStore {
                 if self.loses_races {
                     update(table).await?;
                 }
-                update(table).await
+                let result = update(table).await;
+                if self.loses_next_response.swap(false, Ordering::SeqCst) {
+                    return Err(StoreError::Unavailable("the response was lost".into()));
+                }
+                result
             })
         })
     }
@@ -145,7 +153,18 @@ impl Store for FaultyStore {
         self.call(owner == ISSUER, move |table| table.list(owner, kind, limit))
     }
 
+    fn get_each<'a>(&'a self, ids: &'a [TokenId]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        self.call(false, |table| table.get_each(ids))
+    }
+
+    fn list_each<'a>(&'a self, owners: &'a [&'a str]) -> BoxFuture<'a, Result<Vec<Row>, StoreError>> {
+        self.call(false, |table| table.list_each(owners))
+    }
+
     fn page(&self, after: TokenId, limit: u32) -> BoxFuture<'_, Result<Vec<Row>, StoreError>> {
+        if self.blocks_scans.load(Ordering::SeqCst) {
+            return Box::pin(pending());
+        }
         self.call(true, move |table| table.page(after, limit))
     }
 

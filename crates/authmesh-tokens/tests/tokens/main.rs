@@ -5,7 +5,9 @@
 
 mod announcements;
 mod api_keys;
+mod audit_log;
 mod bad_input;
+mod bulk;
 mod clocks;
 #[cfg(feature = "sql")]
 mod connections;
@@ -17,10 +19,13 @@ mod faults;
 mod faulty_store;
 #[cfg(feature = "sql")]
 mod imports;
+#[cfg(feature = "sql")]
+mod isolation;
 mod issue_times;
 mod late_tokens;
 mod links;
 mod lists;
+mod lost_responses;
 mod many_records;
 mod memory;
 mod month;
@@ -31,6 +36,7 @@ mod races;
 #[cfg(feature = "sql")]
 mod restored;
 mod revoked;
+mod revoked_links;
 #[cfg(feature = "sql")]
 mod rings;
 mod sessions;

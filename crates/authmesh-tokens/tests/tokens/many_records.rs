@@ -43,8 +43,8 @@ async fn queries_grow_only_by_chunks() {
         site.sign_out(user("alice")).await;
         queries.push(calls() - before);
     }
-    // The keys and the sessions are listed, and a full list is read again. Each thousand rows take one update.
-    assert_eq!(queries, [3, 3, 6]);
+    // The records are listed once. Each thousand rows take one update.
+    assert_eq!(queries, [2, 2, 4]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -68,6 +68,12 @@ impl Pace {
         let pause_end = Instant::now() + commit_time.min(MAX_PAUSE);
         self.next_at = pause_end.max(start + rate_limit_wait.unwrap_or_default());
     }
+
+    /// Waits until the next portion is due, and delays the one after it by the time that `count` orders may take.
+    pub(super) async fn wait_for_turn(&mut self, count: usize, per_second: u32) {
+        sleep_until(self.next_at).await;
+        self.next_at = Instant::now() + Duration::from_secs(count as u64) / per_second;
+    }
 }
 
 /// The progress of a bulk revocation.
@@ -229,6 +235,12 @@ where
     pub(crate) async fn finish_with_cutoffs(mut self) -> (BulkProgress, Vec<DatedReceipt>) {
         self.collect_confirmations(0).await;
         (self.progress(), self.receipts.unwrap_or_default())
+    }
+
+    /// Waits for the confirmations of the committed revocations, and takes the receipts that were kept so far.
+    pub(crate) async fn take_receipts(&mut self) -> Vec<DatedReceipt> {
+        self.collect_confirmations(0).await;
+        self.receipts.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Fills the portion up to `count` orders. Returns `false` if the portion is empty.

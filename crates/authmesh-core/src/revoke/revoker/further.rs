@@ -15,20 +15,21 @@ use crate::cluster::node::COMMIT_WAIT;
 
 /// A sign-out waits behind at most this many further revocations of one call.
 const PORTION: usize = 64;
-/// After this time, a call rejects its remaining revocations.
+/// After this time, a call rejects its remaining revocations. The waits for a rate do not count.
 const MAX_DURATION: Duration = Duration::from_secs(8);
 
 impl Revoker {
     /// Returns a result for each order, once the members have confirmed it. `confirm` and `at_most` are those of the
-    /// first revocation.
+    /// first revocation. `rate` is that of a bulk revocation, whose pace the orders then share.
     pub(crate) async fn revoke_further(
         &self,
         orders: &[RevocationRequest],
         confirm: Confirm,
         at_most: Option<Duration>,
+        rate: Option<u32>,
     ) -> Vec<Result<DatedReceipt, RevokeError>> {
         let mut submitted = Vec::new();
-        let outcomes = self.submit_further(orders).await.into_iter();
+        let outcomes = self.submit_further(orders, rate).await.into_iter();
         let outcomes: Vec<_> = outcomes
             .map(|result| result.map(|order| submitted.push(order)))
             .collect();
@@ -44,20 +45,38 @@ impl Revoker {
     }
 
     /// Like [`Self::revoke_further`], but waits for no member, and returns only the first error.
-    pub(crate) async fn start_further(&self, orders: &[RevocationRequest]) -> Result<(), RevokeError> {
-        let outcomes = self.submit_further(orders).await;
+    pub(crate) async fn start_further(
+        &self,
+        orders: &[RevocationRequest],
+        rate: Option<u32>,
+    ) -> Result<(), RevokeError> {
+        let outcomes = self.submit_further(orders, rate).await;
         outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
     }
 
     /// Submits the orders in portions, and returns a result for each order.
-    async fn submit_further(&self, orders: &[RevocationRequest]) -> Vec<Result<SubmittedOrder, RevokeError>> {
-        let end = Instant::now() + MAX_DURATION;
+    async fn submit_further(
+        &self,
+        orders: &[RevocationRequest],
+        rate: Option<u32>,
+    ) -> Vec<Result<SubmittedOrder, RevokeError>> {
+        // Late tokens pass until they are revoked, so a rate may delay them by no more than `MAX_DURATION`.
+        let min_rate = (orders.len() as u64).div_ceil(MAX_DURATION.as_secs()).max(1);
+        let rate = rate.map(|rate| rate.max(u32::try_from(min_rate).unwrap_or(u32::MAX)));
+        let size = rate.map_or(PORTION, |rate| PORTION.min(rate as usize));
+
+        let mut end = Instant::now() + MAX_DURATION;
         let mut outcomes = Vec::with_capacity(orders.len());
-        for portion in orders.chunks(PORTION) {
-            if let Some(previous) = outcomes.last_chunk_mut()
+        for portion in orders.chunks(size) {
+            if let Some(previous) = outcomes.rchunks_mut(size).next()
                 && !(pause_after(previous).await && Instant::now() < end)
             {
                 break;
+            }
+            if let Some(rate) = rate {
+                let started_at = Instant::now();
+                self.pace.lock().await.wait_for_turn(portion.len(), rate).await;
+                end += started_at.elapsed();
             }
             for order in portion {
                 outcomes.push(self.submit_in_spare_room(order).await);
@@ -94,7 +113,7 @@ impl Revoker {
 
 /// Waits for the commit of a portion, and then as long again, which leaves half of the log's throughput to others.
 /// Returns `false` if the commit is late.
-async fn pause_after(portion: &mut [Result<SubmittedOrder, RevokeError>; PORTION]) -> bool {
+async fn pause_after(portion: &mut [Result<SubmittedOrder, RevokeError>]) -> bool {
     let started_at = Instant::now();
     for order in portion.iter_mut().flatten() {
         let progress = order

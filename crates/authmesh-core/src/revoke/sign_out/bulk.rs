@@ -1,19 +1,19 @@
 //! Revokes a list at a pace that leaves room for single revocations. An entry of the caller's list has one
 //! [`SignOutRequest`] for each issuer that it applies to, and a result's `at` is the entry's index.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
+use tracing::Instrument as _;
 
 use super::late_tokens::add_members;
 use super::receipt::{ProviderOutcome, ProviderState};
-use super::records::{RECORDS_TIMEOUT, RecordsOutcome, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait, locate_error};
-use crate::base::error::BatchError;
+use crate::base::error::{BatchError, RevokeError};
 use crate::base::reports::ChangeReport;
-use crate::revoke::revoker::{BulkProgress, BulkRevocation};
+use crate::revoke::revoker::{BulkProgress, BulkRevocation, DatedReceipt};
 
 /// After this time, the node reports its progress, and the client sends the rest of the list again.
 const MAX_DURATION: Duration = Duration::from_secs(8);
@@ -62,20 +62,28 @@ impl SignOuts {
     ) -> Result<BulkResult, BatchError> {
         // An operator who cancels a list wants it to stop, so it does not run to its end.
         let report = ChangeReport::begin("bulk revocation", [None]);
-        let result = self.revoke_list(requests, rate).await;
+        let result = self.revoke_list(requests.into(), rate).await;
         report.dismiss();
         result
     }
 
-    async fn revoke_list(&self, requests: Vec<SignOutRequest>, rate: Option<u32>) -> Result<BulkResult, BatchError> {
+    async fn revoke_list(&self, requests: Arc<[SignOutRequest]>, rate: Option<u32>) -> Result<BulkResult, BatchError> {
         let revocations: Vec<_> = requests.iter().map(|request| request.order.clone()).collect();
         let mut bulk = BulkRevocation::new(&self.revoker, revocations.into_iter()).keep_receipts();
         if let Some(rate) = rate {
             bulk = bulk.rate(rate);
         }
+        let mut issuers = requests.iter().filter_map(|request| request.issuer.as_deref());
+        let has_records = issuers.any(|issuer| self.is_records_issuer(issuer));
+        let (mut receipts, mut results) = (Vec::new(), Vec::new());
         let start = Instant::now();
         loop {
             let step = bulk.next().await;
+            // The records end with their portion, so that their time counts toward `MAX_DURATION`.
+            if has_records {
+                receipts.extend(bulk.take_receipts().await);
+                self.add_results(&requests, &mut receipts, &mut results, rate).await?;
+            }
             let has_progress = count_distributed(&requests, &bulk.progress()) > 0;
             match step {
                 Ok(Some(_)) if start.elapsed() < MAX_DURATION || !has_progress => {}
@@ -85,18 +93,12 @@ impl SignOuts {
                 Err(error) => return Err(locate_error(&requests, error)),
             }
         }
-        let (mut progress, mut receipts) = bulk.finish_with_cutoffs().await;
-        receipts.truncate(round_to_whole_entries(&requests, receipts.len()));
+        let (mut progress, last_receipts) = bulk.finish_with_cutoffs().await;
+        receipts.extend(last_receipts);
+        self.add_results(&requests, &mut receipts, &mut results, rate).await?;
 
-        let mut results = Vec::with_capacity(receipts.len());
         let mut provider_can_terminate = false;
-        let mut records_by_issuer = HashMap::new();
-        let deadline = Instant::now() + RECORDS_TIMEOUT;
-        for (request, receipt) in requests.iter().zip(receipts) {
-            let mut result = self.new_result(request, receipt);
-            result.records = self
-                .revoke_listed_records(request, &mut records_by_issuer, deadline)
-                .await;
+        for (request, result) in requests.iter().zip(&mut results) {
             // This pass only checks that the provider can terminate the sessions.
             result.provider = request.sessions.as_ref().map(|owner| {
                 self.check_provider(owner).err().unwrap_or_else(|| {
@@ -104,10 +106,6 @@ impl SignOuts {
                     ProviderOutcome::new(ProviderState::NotAsked, "send the list again with `?provider=true`")
                 })
             });
-            results.push(result);
-        }
-        self.revoke_late_tokens(&requests, &mut results, Wait::default()).await;
-        for result in &results {
             add_members(&mut progress.missing, &result.receipt.missing);
         }
         let results = self.complete_listed(&requests, results);
@@ -135,28 +133,37 @@ impl SignOuts {
         })
     }
 
-    /// Revokes the token records of one request. Finding out whether an issuer has any can take a call to Redis, so
-    /// `by_issuer` caches the outcomes that hold for all subjects of an issuer: it has no records, or a node with
-    /// database access will revoke them (`pending`).
-    async fn revoke_listed_records<'a>(
+    /// Takes the receipts of whole entries, revokes their token records and late tokens, and appends their results.
+    async fn add_results(
         &self,
-        request: &'a SignOutRequest,
-        by_issuer: &mut HashMap<&'a str, RecordsOutcome>,
-        deadline: Instant,
-    ) -> RecordsOutcome {
-        let Some(records) = &request.records else {
-            return RecordsOutcome::default();
+        requests: &Arc<[SignOutRequest]>,
+        receipts: &mut Vec<DatedReceipt>,
+        results: &mut Vec<SignOutReceipt>,
+        rate: Option<u32>,
+    ) -> Result<(), BatchError> {
+        let range = results.len()..round_to_whole_entries(requests, results.len() + receipts.len());
+        let mut new_results: Vec<_> = requests[range.clone()]
+            .iter()
+            .zip(receipts.drain(..range.len()))
+            .map(|(request, receipt)| self.new_result(request, receipt))
+            .collect();
+
+        let (sign_outs, requests) = (self.clone(), Arc::clone(requests));
+        let steps = async move {
+            let requests = &requests[range];
+            let records = sign_outs.revoke_all_records(requests).await;
+            sign_outs
+                .revoke_late_tokens(requests, &mut new_results, records, Wait::default(), rate)
+                .await;
+            new_results
         };
-        // Only the revocation of a subject may use the cache.
-        let issuer = request.issuer.as_deref().filter(|_| !request.subjects.is_empty());
-        if let Some(outcome) = issuer.and_then(|issuer| by_issuer.get(issuer)) {
-            return outcome.clone();
-        }
-        let outcome = self.revoke_records(records, deadline).await;
-        if let (Some(issuer), None | Some(RecordsState::Pending)) = (issuer, outcome.records) {
-            by_issuer.insert(issuer, outcome.clone());
-        }
-        outcome
+        // In a task, because a caller who cancels between the two steps would leave late tokens valid.
+        let new_results = tokio::spawn(steps.in_current_span()).await.map_err(|_| BatchError {
+            at: None,
+            error: RevokeError::ShutDown,
+        })?;
+        results.extend(new_results);
+        Ok(())
     }
 
     /// Like [`Self::complete_all`], but also shortens the receipts' lists of nodes, because a response has up to 1,000

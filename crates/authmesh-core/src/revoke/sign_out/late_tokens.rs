@@ -1,13 +1,13 @@
 //! Revokes *late tokens*: those that a node issued from the token records after the cutoff, because the revocation had
 //! not reached it yet. `docs/design/decisions/0137-a-sign-out-revokes-twice.md` explains the rule.
 
+use std::collections::HashSet;
 use std::slice;
 use std::sync::Arc;
 
 use authmesh_proto::time::Unix;
-use tokio::time::Instant;
 
-use super::records::{RECORDS_TIMEOUT, RecordSelector, RecordsState};
+use super::records::{ChunkDeadline, REQUESTS_PER_CHUNK, RecordsReport, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
 use crate::base::error::RevokeError;
 use crate::revoke::revoker::{API_KEYS_SUFFIX, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node};
@@ -21,32 +21,38 @@ impl SignOuts {
     /// # Errors
     /// For the first revocation that is rejected.
     pub async fn revoke_in_spare_room(&self, orders: &[RevocationRequest]) -> Result<(), RevokeError> {
-        self.revoker.start_further(orders).await
+        self.revoker.start_further(orders, None).await
     }
 
-    /// Call this after the records have ended. It never fails a sign-out, but can make its receipt incomplete.
+    /// Adds the outcomes of the records to `results`, and revokes their late tokens, at the `rate` of a bulk sign-out
+    /// if there is one. This never fails a sign-out, but can make its receipt incomplete.
     pub(super) async fn revoke_late_tokens(
         &self,
         requests: &[SignOutRequest],
         results: &mut [SignOutReceipt],
+        records: RecordsReport,
         wait: Wait,
+        rate: Option<u32>,
     ) {
-        let deadline = Instant::now() + RECORDS_TIMEOUT;
-        let mut orders = Vec::new();
-        let mut result_indexes = Vec::new();
-        for (index, (request, result)) in requests.iter().zip(&mut *results).enumerate() {
-            match self.orders_for_late_tokens(request, result, deadline).await {
-                Ok(further_orders) => orders.extend(further_orders),
-                Err(reason) => self.warn_of_late_tokens(result, reason),
-            }
-            result_indexes.resize(orders.len(), index);
+        for (result, outcome) in results.iter_mut().zip(records.outcomes) {
+            result.records = outcome;
+        }
+        let (indexes, orders): (Vec<_>, Vec<_>) =
+            self.orders_for_late_tokens(requests, results).await.into_iter().unzip();
+
+        // No later scan finds a key that has ended, so each one is revoked by its ID, even if the sign-out has failed.
+        let mut other_keys = records.key_revocations;
+        let listed_ids: HashSet<_> = orders.iter().map(RevocationRequest::audit_id).collect();
+        other_keys.retain(|order| !listed_ids.contains(&order.audit_id()));
+        if let Err(error) = Box::pin(self.revoker.start_further(&other_keys, rate)).await {
+            tracing::warn!(target: "authmesh::revoke", %error, "could not revoke API keys by their IDs");
         }
         if orders.is_empty() {
             return;
         }
 
-        let outcomes = Box::pin(self.revoker.revoke_further(&orders, wait.confirm, wait.timeout)).await;
-        for (index, outcome) in result_indexes.into_iter().zip(outcomes) {
+        let outcomes = Box::pin(self.revoker.revoke_further(&orders, wait.confirm, wait.timeout, rate)).await;
+        for (index, outcome) in indexes.into_iter().zip(outcomes) {
             let result = &mut results[index];
             match outcome {
                 Ok(further) => self.add_further_receipt(&requests[index], result, &further),
@@ -56,60 +62,58 @@ impl SignOuts {
         }
     }
 
+    /// Returns each order with the index of its request.
     async fn orders_for_late_tokens(
         &self,
-        request: &SignOutRequest,
-        result: &SignOutReceipt,
-        deadline: Instant,
-    ) -> Result<Vec<RevocationRequest>, String> {
-        // An uncommitted sign-out has failed, and its caller repeats it.
-        let records = request.records.as_ref().filter(|_| result.is_committed());
-        let (Some(records), Some(state), Some(cutoff)) = (records, result.records.records, result.receipt.not_before)
-        else {
-            return Ok(Vec::new());
-        };
-        let Some(issuer) = &records.issuer else {
-            return Ok(Vec::new());
-        };
-
-        // Within the cutoff's second, no token can be late.
-        if self.revoker.current_cutoff(issuer).is_none_or(|now| now <= cutoff) {
-            return Ok(Vec::new());
-        }
-        if may_move_cutoff(request) {
-            return Ok(vec![request.order.clone()]);
-        }
-        if state != RecordsState::Ended {
-            return Ok(Vec::new());
-        }
-
-        let mut orders = self.orders_by_id(issuer, &records.selectors, cutoff, deadline).await?;
-        for order in &mut orders {
-            order.by.clone_from(&request.order.by);
-            order.client_address.clone_from(&request.order.client_address);
-        }
-        Ok(orders)
-    }
-
-    async fn orders_by_id(
-        &self,
-        issuer: &str,
-        selectors: &[RecordSelector],
-        cutoff: Unix,
-        deadline: Instant,
-    ) -> Result<Vec<RevocationRequest>, String> {
-        let tables: Vec<_> = self.records.lock().values().map(Arc::clone).collect();
+        requests: &[SignOutRequest],
+        results: &mut [SignOutReceipt],
+    ) -> Vec<(usize, RevocationRequest)> {
         let mut orders = Vec::new();
-        for table in tables.iter().filter(|table| table.is_issuer(issuer)) {
-            for selector in selectors {
-                orders.extend(
-                    table
-                        .revocations_of_late_tokens(issuer, selector, cutoff, deadline)
-                        .await?,
-                );
+        let mut cutoffs = Vec::new();
+        for (index, (request, result)) in requests.iter().zip(&*results).enumerate() {
+            match self.passed_cutoff(request, result) {
+                Some(_) if may_move_cutoff(request) => orders.push((index, request.order.clone())),
+                Some(cutoff) if result.records.records == Some(RecordsState::Ended) => cutoffs.push((index, cutoff)),
+                _ => {}
             }
         }
-        Ok(orders)
+
+        let tables: Vec<_> = self.records.lock().values().map(Arc::clone).collect();
+        let mut deadline = ChunkDeadline::start();
+        for chunk in cutoffs.chunks(REQUESTS_PER_CHUNK) {
+            let (mut indexes, mut queries) = (Vec::new(), Vec::new());
+            for &(index, cutoff) in chunk {
+                queries.extend(requests[index].record_queries().map(|query| (query, cutoff)));
+                indexes.resize(queries.len(), index);
+            }
+
+            let deadline = deadline.renew();
+            for table in &tables {
+                match table.revocations_of_late_tokens(&queries, deadline).await {
+                    Ok(lists) => {
+                        for (index, list) in indexes.iter().copied().zip(lists) {
+                            let first = &requests[index].order;
+                            orders.extend(list.into_iter().map(|order| (index, with_author_of(first, order))));
+                        }
+                    }
+                    Err(reason) => {
+                        for (index, _) in chunk {
+                            self.warn_of_late_tokens(&mut results[*index], reason.clone());
+                        }
+                    }
+                }
+            }
+        }
+        orders
+    }
+
+    /// The cutoff of a sign-out of records, if its second has passed. Within that second, no token can be late.
+    fn passed_cutoff(&self, request: &SignOutRequest, result: &SignOutReceipt) -> Option<Unix> {
+        let issuer = request.records.as_ref()?.issuer.as_ref()?;
+        // An uncommitted sign-out has failed, and its caller repeats it.
+        let has_records = result.is_committed() && result.records.records.is_some();
+        let cutoff = result.receipt.not_before.filter(|_| has_records)?;
+        (cutoff < self.revoker.current_cutoff(issuer)?).then_some(cutoff)
     }
 
     /// A member is missing if it lacks any of the sign-out's revocations.
@@ -137,6 +141,12 @@ impl SignOuts {
             add_members(&mut result.receipt.missing, slice::from_ref(&node));
         }
     }
+}
+
+fn with_author_of(first: &RevocationRequest, mut order: RevocationRequest) -> RevocationRequest {
+    order.by.clone_from(&first.by);
+    order.client_address.clone_from(&first.client_address);
+    order
 }
 
 /// A later cutoff also covers the records that were created meanwhile. That costs a session only a new sign-in, but

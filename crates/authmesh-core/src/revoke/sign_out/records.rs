@@ -7,12 +7,30 @@ use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::SignOuts;
+use super::{SignOutRequest, SignOuts};
 use crate::ports::BoxFuture;
 use crate::revoke::revoker::RevocationRequest;
 
-/// How long a response waits for the database. After that, the nodes revoke the records in the background.
-pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a response waits for the records of one chunk. After that, the nodes revoke them in the background.
+const RECORDS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How many requests share their queries. One write to the cache of records takes as many users.
+pub(super) const REQUESTS_PER_CHUNK: usize = 64;
+
+/// Gives each chunk its own time, until one runs out of it. A database that hangs thus delays a list only once.
+pub(super) struct ChunkDeadline(Instant);
+
+impl ChunkDeadline {
+    pub(super) fn start() -> Self {
+        Self(Instant::now() + RECORDS_TIMEOUT)
+    }
+
+    pub(super) fn renew(&mut self) -> Instant {
+        if Instant::now() < self.0 {
+            *self = Self::start();
+        }
+        self.0
+    }
+}
 
 /// The token records that one revocation covers.
 #[derive(Debug)]
@@ -46,30 +64,40 @@ pub enum RecordSelector {
     },
 }
 
+/// Selects token records of one issuer.
+#[derive(Debug, Clone, Copy)]
+pub struct RecordQuery<'a> {
+    /// `None` for a token whose issuer is unknown.
+    pub issuer: Option<&'a str>,
+    /// Selects the records.
+    pub selector: &'a RecordSelector,
+}
+
+/// The result of [`TokenRecords::revoke`].
+#[derive(Debug, Default)]
+pub struct RevokedRecords {
+    /// One for each query. `None` if the query refers to no records.
+    pub responses: Vec<Option<RecordsResponse>>,
+    /// The revocations by ID of the API keys whose records may have ended. The caller has to make them.
+    pub key_revocations: Vec<RevocationRequest>,
+}
+
 /// The table of token records, as a sign-out uses it. `authmesh-tokens` implements it.
 pub trait TokenRecords: std::fmt::Debug + Send + Sync {
     /// Whether this issuer's tokens come from the table. Such an issuer has no provider.
     fn is_issuer(&self, issuer: &str) -> bool;
 
-    /// Revokes the selected records, as far as an active revocation covers them. `None` if the selector refers to no
-    /// records. `issuer` is `None` for a token whose issuer is unknown.
-    fn revoke<'a>(
-        &'a self,
-        issuer: Option<&'a str>,
-        selector: &'a RecordSelector,
-        deadline: Instant,
-    ) -> BoxFuture<'a, Option<RecordsResponse>>;
+    /// Revokes the selected records, as far as an active revocation covers them.
+    fn revoke<'a>(&'a self, queries: &'a [RecordQuery<'a>], deadline: Instant) -> BoxFuture<'a, RevokedRecords>;
 
-    /// The revocations by ID of those selected records that are revoked, but may have a token that is newer than
-    /// `cutoff`. The default has none. An error is a reason for the receipt.
+    /// For each query and its cutoff, the revocations by ID of those selected records that are revoked, but may have a
+    /// newer token. The default has none. An error is a reason for the receipts.
     fn revocations_of_late_tokens<'a>(
         &'a self,
-        _issuer: &'a str,
-        _selector: &'a RecordSelector,
-        _cutoff: Unix,
+        queries: &'a [(RecordQuery<'a>, Unix)],
         _deadline: Instant,
-    ) -> BoxFuture<'a, Result<Vec<RevocationRequest>, String>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
+    ) -> BoxFuture<'a, Result<Vec<Vec<RevocationRequest>>, String>> {
+        Box::pin(std::future::ready(Ok(vec![Vec::new(); queries.len()])))
     }
 }
 
@@ -137,30 +165,70 @@ pub(super) struct RecordsOutcome {
     pub(super) records_reason: Option<String>,
 }
 
-impl SignOuts {
+impl RecordsOutcome {
     /// Reports "ended" (revoked) only if the records of every selector were revoked.
-    pub(super) async fn revoke_records(&self, records: &RecordSet, deadline: Instant) -> RecordsOutcome {
-        let mut states = Vec::new();
-        let tables: Vec<_> = match self.remote_records.clone() {
-            Some(remote) => vec![remote],
-            None => self.records.lock().values().cloned().collect(),
-        };
-        for table in tables {
-            for selector in &records.selectors {
-                states.extend(table.revoke(records.issuer.as_deref(), selector, deadline).await);
-            }
-        }
-        let (records, records_reason, records_command) = match RecordsResponse::worst(states) {
-            None => return RecordsOutcome::default(),
+    fn from_responses(responses: Vec<RecordsResponse>) -> Self {
+        let (records, records_reason, records_command) = match RecordsResponse::worst(responses) {
+            None => return Self::default(),
             Some(RecordsResponse::Revoked) => (RecordsState::Ended, None, None),
             Some(RecordsResponse::Pending(error)) => (RecordsState::Pending, error, None),
             Some(RecordsResponse::StillValid { reason, command }) => (RecordsState::NotEnded, Some(reason), command),
         };
-        RecordsOutcome {
+        Self {
             records: Some(records),
             records_command,
             records_reason,
         }
+    }
+}
+
+/// What became of the records of several requests.
+#[derive(Default)]
+pub(super) struct RecordsReport {
+    /// One for each request.
+    pub(super) outcomes: Vec<RecordsOutcome>,
+    /// See [`RevokedRecords::key_revocations`].
+    pub(super) key_revocations: Vec<RevocationRequest>,
+}
+
+impl SignOutRequest {
+    pub(super) fn record_queries(&self) -> impl Iterator<Item = RecordQuery<'_>> {
+        let issuer = self.records.as_ref().and_then(|records| records.issuer.as_deref());
+        let selectors = self.records.as_ref().map_or(&[][..], |records| &records.selectors);
+        selectors.iter().map(move |selector| RecordQuery { issuer, selector })
+    }
+}
+
+impl SignOuts {
+    /// Revokes the token records of the requests. Pass the report to [`Self::revoke_late_tokens`].
+    pub(super) async fn revoke_all_records(&self, requests: &[SignOutRequest]) -> RecordsReport {
+        let (tables, chunk_size): (Vec<_>, _) = match self.remote_records.clone() {
+            Some(remote) => (vec![remote], usize::MAX),
+            None => (self.records.lock().values().cloned().collect(), REQUESTS_PER_CHUNK),
+        };
+
+        let mut report = RecordsReport::default();
+        let mut deadline = ChunkDeadline::start();
+        for chunk in requests.chunks(chunk_size) {
+            let (mut indexes, mut queries) = (Vec::new(), Vec::new());
+            for (index, request) in chunk.iter().enumerate() {
+                queries.extend(request.record_queries());
+                indexes.resize(queries.len(), index);
+            }
+
+            let deadline = deadline.renew();
+            let mut responses: Vec<_> = chunk.iter().map(|_| Vec::new()).collect();
+            for table in &tables {
+                let revoked = table.revoke(&queries, deadline).await;
+                for (index, response) in indexes.iter().zip(revoked.responses) {
+                    responses[*index].extend(response);
+                }
+                report.key_revocations.extend(revoked.key_revocations);
+            }
+            let outcomes = responses.into_iter().map(RecordsOutcome::from_responses);
+            report.outcomes.extend(outcomes);
+        }
+        report
     }
 }
 

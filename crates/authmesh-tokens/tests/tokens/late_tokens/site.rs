@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::proto::crypto::ScopeKind;
 use authmesh_core::sign_out::{RecordSelector, RecordSet, SignOutRequest, Wait};
 use authmesh_core::{Builder, RevocationRequest, SignOutReceipt, Subject};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
@@ -96,6 +97,15 @@ impl Site {
         while self.mesh.clock().unix() == second {
             sleep(Duration::from_millis(1)).await;
         }
+    }
+
+    /// Whether node 0 rejects the key whatever its `iat` is.
+    pub(crate) fn is_key_revoked_by_id(&self, id: TokenId) -> bool {
+        let id = id.to_string();
+        let values = [(ScopeKind::JwtId, id.as_bytes())];
+        self.mesh[0]
+            .revoked_by(API_KEYS, self.mesh.clock().unix() + 60, &values)
+            .is_some()
     }
 
     pub(crate) async fn has_ended(&self, id: TokenId) -> bool {

@@ -65,7 +65,7 @@ export default function revocations(context) {
           : `At least ${count(confirmation.verdicts, "token")} in this node’s cache will be rejected. ` +
             "Other nodes may have cached more.";
       const apiKeysNote = order.all_issuers
-        ? " The user’s API keys in the token records, if any, are revoked permanently."
+        ? " The user’s API keys, links and codes in the token records, if any, are revoked permanently."
         : "";
       if (!(await confirm(`Revoke ${targetName}?`, effect + apiKeysNote, "Revoke"))) return;
       result.replaceChildren(h("p", { class: "dim", role: "status" }, "Waiting for all nodes to confirm…"));
