@@ -215,8 +215,9 @@ impl AuthClient {
             self.site.request(target, Method::POST, "/sign-out")
         };
 
+        let user = json!({"issuer": self.issuer(kind), "subject": subject(token.user), "wait_for_next_second": false});
         let began = Instant::now();
-        let response = send(request.json(&json!({"issuer": self.issuer(kind), "subject": subject(token.user)}))).await;
+        let response = send(request.json(&user)).await;
         let (receipt, failure) = match response.and_then(require_success).map(|response| response.json()) {
             Ok(body) => {
                 let receipt = body.get("receipt").unwrap_or(&body);

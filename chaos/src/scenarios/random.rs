@@ -136,7 +136,7 @@ async fn combine_faults(scenario: &mut RunningScenario) -> Instant {
 /// Waits until every node is coherent and completes a sign-out, and checks how long that took after the last fault.
 async fn check_recovery(scenario: &mut RunningScenario, last_fault: Instant) {
     scenario.deployment.until_healthy().await;
-    let sign_out = json!({ "issuer": scenario.deployment.idps[0].issuer(), "subject": "user-without-tokens" });
+    let sign_out = json!({ "issuer": scenario.deployment.idps[0].issuer(), "subject": "user-without-tokens", "wait_for_next_second": false });
     for node in scenario.deployment.fleet.running() {
         let client = scenario.load.client(node);
         let goal = format!("node {node} completes a sign-out");

@@ -97,6 +97,9 @@ struct RevokeRequest {
     by: Option<String>,
     /// How long to wait for the other nodes to confirm it.
     deadline_seconds: Option<u64>,
+    /// Ignored, because the SDK's `revoke` never waits.
+    #[serde(rename = "wait_for_next_second")]
+    _wait_for_next_second: Option<bool>,
 }
 
 #[derive(Deserialize)]

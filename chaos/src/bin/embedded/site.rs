@@ -109,10 +109,12 @@ fn tag_of(record: &str) -> String {
 struct User {
     issuer: String,
     subject: String,
+    wait_for_next_second: bool,
 }
 
 async fn sign_out(State(mesh): State<AuthMesh>, Json(user): Json<User>) -> Response {
-    match mesh.sign_out_subject_at(user.issuer, user.subject).await {
+    let sign_out = mesh.sign_out_subject_at(user.issuer, user.subject);
+    match sign_out.wait_for_next_second(user.wait_for_next_second).await {
         Ok(receipt) => Ok(Json(json!(receipt))),
         Err(error) => Ok(Json(json!(error.receipt().ok_or_else(|| unavailable(&error))?))),
     }

@@ -9,6 +9,7 @@ mod a_cluster_is_bootstrapped_once;
 mod a_dead_member_delays_nobody;
 mod a_deploy_loses_no_value;
 mod a_logout_is_idempotent;
+mod a_sign_in_after_a_sign_out_works;
 mod a_sign_out_needs_every_step;
 mod a_write_leaves_nothing_old;
 mod an_invalidation_evicts_what_it_names;

@@ -9,8 +9,8 @@ impl AuthMesh {
     /// terminates the user's sessions at the [provider](crate::Builder::sign_out) and in the token records, if this
     /// node has those. API keys stay valid.
     ///
-    /// For the application's [own tokens](crate::Builder::own_tokens), it returns only when a new token would be valid.
-    /// That takes up to a second, and at most 2 s.
+    /// It returns only [when a new token would be valid](PendingSignOut::wait_for_next_second). That usually takes up
+    /// to a second, and at most 3 s.
     ///
     /// ```
     /// # use authmesh_core as authmesh;

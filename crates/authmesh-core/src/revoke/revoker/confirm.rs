@@ -6,6 +6,7 @@ use authmesh_proto::gossip::MemberInfo;
 use serde::Serialize;
 use tokio::time::Instant;
 
+use super::Receipt;
 use crate::cluster::node::{COMMIT_WAIT, Node, SubmittedStatement};
 
 /// One lease (3 s), plus 1 s for the commit.
@@ -20,7 +21,7 @@ pub(super) const OVERDUE_WAIT: Duration = Duration::from_millis(100);
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum Confirm {
     /// Waits for the commit, after which every coherent node has the revocation within one lease. Then waits until the
-    /// deadline for all coherent nodes to confirm. [`Receipt::missing`](super::Receipt::missing) is empty if they all
+    /// deadline for all coherent nodes to confirm. [`Receipt::missing`] is empty if they all
     /// did. A member that was missing from an earlier receipt, and has been silent since, gets only 100 ms.
     ///
     /// With Redis, a revocation is committed when this node has read it from the log while no member can consider this
@@ -112,11 +113,41 @@ impl Missing {
         matches!(self, Self::Members(members) if members.is_empty())
     }
 
+    /// The members that lack either of two revocations.
+    pub(super) fn union(self, other: Self) -> Self {
+        match (self, other) {
+            (Self::Members(mut members), Self::Members(others)) => {
+                add_members(&mut members, &others);
+                Self::Members(members)
+            }
+            _ => Self::Unknown,
+        }
+    }
+
     /// The list in a receipt. `Unknown` lists this node, because an empty list would claim that all have confirmed.
     pub(super) fn to_list(&self, node: &Node) -> Vec<Confirmer> {
         match self {
             Self::Members(members) => members.clone(),
             Self::Unknown => vec![this_node(node)],
+        }
+    }
+}
+
+impl Receipt {
+    /// Includes another revocation of the same sign-out. A member is missing if it lacks any of them.
+    pub(crate) fn add_confirmations(&mut self, other: &Self) {
+        self.single_copy |= other.single_copy;
+        add_members(&mut self.missing, &other.missing);
+        self.confirmed_by.retain(|member| !self.missing.contains(member));
+    }
+}
+
+/// Adds those members that the list lacks, and sorts it by name.
+pub(crate) fn add_members(list: &mut Vec<Confirmer>, members: &[Confirmer]) {
+    for member in members {
+        if list.iter().all(|listed| listed.incarnation != member.incarnation) {
+            list.push(member.clone());
+            list.sort_by(|a, b| a.node.cmp(&b.node));
         }
     }
 }

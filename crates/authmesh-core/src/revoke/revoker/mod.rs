@@ -50,7 +50,7 @@ pub use combined::Claim;
 use combined::NewClaims;
 use confirm::Missing;
 pub use confirm::{Confirm, Confirmer};
-pub(crate) use confirm::{Wait, this_node};
+pub(crate) use confirm::{Wait, add_members, this_node};
 use follow_up::Reminders;
 pub use order::RevocationRequest;
 use revocations::NewestCache;
@@ -160,9 +160,10 @@ pub struct Receipt {
     /// Tokens issued up to **and including** this second, by the issuer's clock, are revoked. Issue a replacement token
     /// in a later second. `None` for a single token or `jti`, where the time of issue does not matter.
     pub not_before: Option<Unix>,
-    /// Whether the node revoked the whole subject instead, because it had already revoked 64 of the subject's tokens.
-    /// That revocation covers this token, and every token of the subject that was issued no later than the newest of
-    /// those tokens. It does not affect token records, and revoking one of their API keys never has this effect.
+    /// Whether the node revoked the whole subject instead, because it had already revoked 64 of the subject's tokens,
+    /// and the table of revocations was at least a quarter full. That revocation covers this token, and every token of
+    /// the subject that was issued no later than the newest of those tokens. It does not affect token records, and
+    /// revoking one of their API keys never has this effect.
     ///
     /// [`Receipt::scope`] and [`Receipt::not_before`] then describe the revocation of the subject.
     #[serde(default)]

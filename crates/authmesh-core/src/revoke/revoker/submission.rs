@@ -146,14 +146,16 @@ impl SubmittedOrder {
         slowest.unwrap_or_default()
     }
 
-    /// The members that have and have not confirmed the order, based on its revocation with the fewest confirmations.
+    /// The members that have confirmed all revocations of the order, and those that lack any.
     pub(super) fn confirmers(&self, node: &Node) -> (Vec<Confirmer>, Missing) {
         let lists = self
             .statements
             .iter()
             .map(|statement| confirm::split_confirmers(node, statement));
-        lists
-            .max_by_key(|(_, missing)| missing.to_list(node).len())
-            .unwrap_or((Vec::new(), Missing::NONE))
+        let merged = lists.reduce(|(mut confirmed, missing), (also_confirmed, also_missing)| {
+            confirmed.retain(|member| also_confirmed.contains(member));
+            (confirmed, missing.union(also_missing))
+        });
+        merged.unwrap_or((Vec::new(), Missing::NONE))
     }
 }

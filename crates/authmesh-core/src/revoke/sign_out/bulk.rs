@@ -8,12 +8,11 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use super::late_tokens::add_members;
 use super::receipt::{ProviderOutcome, ProviderState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait, locate_error};
 use crate::base::error::{BatchError, RevokeError};
 use crate::base::reports::ChangeReport;
-use crate::revoke::revoker::{BulkProgress, BulkRevocation, DatedReceipt};
+use crate::revoke::revoker::{BulkProgress, BulkRevocation, DatedReceipt, add_members};
 
 /// After this time, the node reports its progress, and the client sends the rest of the list again.
 const MAX_DURATION: Duration = Duration::from_secs(8);

@@ -27,6 +27,7 @@ pub struct PendingSignOut<'a> {
     by: String,
     why: String,
     tokens_only: bool,
+    waits_for_next_second: bool,
 }
 
 impl fmt::Debug for PendingSignOut<'_> {
@@ -43,6 +44,7 @@ impl<'a> PendingSignOut<'a> {
             by: String::new(),
             why: String::new(),
             tokens_only: false,
+            waits_for_next_second: true,
         }
     }
 
@@ -65,6 +67,13 @@ impl<'a> PendingSignOut<'a> {
         self
     }
 
+    /// Whether the sign-out of a user returns only after the second of its cutoff, so that their next token is valid.
+    /// Pass `false` if nobody signs in right afterwards. Default: `true`.
+    pub fn wait_for_next_second(mut self, waits: bool) -> Self {
+        self.waits_for_next_second = waits;
+        self
+    }
+
     async fn plan(self) -> Result<Vec<SignOutRequest>, RevokeError> {
         let Self {
             sign_outs,
@@ -72,6 +81,7 @@ impl<'a> PendingSignOut<'a> {
             by,
             why,
             tokens_only,
+            ..
         } = self;
         let requests = match target {
             SignOutTarget::Caller(caller, scope) => {
@@ -98,7 +108,10 @@ impl<'a> PendingSignOut<'a> {
 
     async fn execute(self) -> Result<SignOutReceipt, SignOutError> {
         let sign_outs = self.sign_outs;
-        let receipt = sign_outs.sign_out_one(self.plan().await?).await?;
+        let waits_for_next_second = self.waits_for_next_second;
+        let receipt = sign_outs
+            .sign_out_one(self.plan().await?, waits_for_next_second)
+            .await?;
         if !receipt.succeeded() {
             return Err(SignOutError::Incomplete(Box::new(receipt)));
         }

@@ -10,7 +10,7 @@ use authmesh_proto::time::Unix;
 use super::records::{ChunkDeadline, REQUESTS_PER_CHUNK, RecordsReport, RecordsState};
 use super::{SignOutReceipt, SignOutRequest, SignOuts, Wait};
 use crate::base::error::RevokeError;
-use crate::revoke::revoker::{API_KEYS_SUFFIX, CommitState, Confirmer, DatedReceipt, RevocationRequest, this_node};
+use crate::revoke::revoker::{API_KEYS_SUFFIX, CommitState, DatedReceipt, RevocationRequest, add_members, this_node};
 
 const NOT_COMMITTED: &str = "their revocation is in effect on this node, but was not committed in time";
 const NO_ROOM_IN_TABLE: &str = "the remaining room in the table of revocations is kept for sign-outs";
@@ -124,9 +124,7 @@ impl SignOuts {
             receipt.expires = further.receipt.expires;
         }
 
-        receipt.single_copy |= further.receipt.single_copy;
-        add_members(&mut receipt.missing, &further.receipt.missing);
-        receipt.confirmed_by.retain(|member| !receipt.missing.contains(member));
+        receipt.add_confirmations(&further.receipt);
         result.members_unknown |= further.are_members_unknown;
         if further.receipt.state != CommitState::Committed {
             self.warn_of_late_tokens(result, NOT_COMMITTED.to_owned());
@@ -154,14 +152,4 @@ fn with_author_of(first: &RevocationRequest, mut order: RevocationRequest) -> Re
 fn may_move_cutoff(request: &SignOutRequest) -> bool {
     let issuer = request.records.as_ref().and_then(|records| records.issuer.as_deref());
     request.order.own_cutoff().is_none() && !issuer.is_some_and(|issuer| issuer.ends_with(API_KEYS_SUFFIX))
-}
-
-/// Adds those members that the list lacks, and sorts it by name.
-pub(super) fn add_members(list: &mut Vec<Confirmer>, members: &[Confirmer]) {
-    for member in members {
-        if list.iter().all(|listed| listed.incarnation != member.incarnation) {
-            list.push(member.clone());
-            list.sort_by(|a, b| a.node.cmp(&b.node));
-        }
-    }
 }

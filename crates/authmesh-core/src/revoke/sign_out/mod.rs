@@ -26,11 +26,11 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use parking_lot::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use self::providers::Providers;
 use self::receipt::ProviderState;
-use self::records::{RECORDS_TIMEOUT, RecordsOutcome};
+use self::records::RecordsOutcome;
 use self::success::Success;
 use crate::base::error::{BatchError, VerifyError};
 use crate::base::reports::ChangeReport;
@@ -48,7 +48,7 @@ pub use self::one_user::UserSignOut;
 pub use self::port::{ProviderResponse, ProviderSessions, SignOutProvider};
 pub use self::providers::{CallLimits, PROVIDER_TIMEOUT, ProviderId, provider_call_counts};
 pub use self::receipt::{Effect, EffectStatus, SignOutReceipt, join_names};
-pub use self::records::{RecordSelector, RecordSet, RecordsResponse, TokenRecords};
+pub use self::records::{RecordQuery, RecordSelector, RecordSet, RecordsResponse, RevokedRecords, TokenRecords};
 pub use self::sessions::{SessionOwner, SessionsProgress};
 
 /// How long a sign-out waits to learn more about a token that is given in full.
@@ -232,10 +232,8 @@ impl SignOuts {
             Some(records) => records,
             None => self.revoke_all_records(&requests).await,
         };
-        for (result, records) in results.iter_mut().zip(records) {
-            result.records = records;
-        }
-        self.revoke_late_tokens(&requests, &mut results, wait).await;
+        self.revoke_late_tokens(&requests, &mut results, records, wait, None)
+            .await;
         Ok(self.complete_all(&requests, results))
     }
 
@@ -260,19 +258,6 @@ impl SignOuts {
         timeout(INSPECT_TIMEOUT, verifier.verify(token)).await.ok()
     }
 
-    /// Revokes the token records of each request, and returns one outcome for each.
-    async fn revoke_all_records(&self, requests: &[SignOutRequest]) -> Vec<RecordsOutcome> {
-        let deadline = Instant::now() + RECORDS_TIMEOUT;
-        let mut outcomes = Vec::with_capacity(requests.len());
-        for request in requests {
-            outcomes.push(match &request.records {
-                Some(records) => self.revoke_records(records, deadline).await,
-                None => RecordsOutcome::default(),
-            });
-        }
-        outcomes
-    }
-
     /// Whether this is one of the two issuers of this node's token records: that of signed tokens, or that of API keys.
     pub fn is_records_issuer(&self, issuer: &str) -> bool {
         self.records.lock().values().any(|records| records.is_issuer(issuer))
@@ -286,6 +271,7 @@ impl SignOuts {
             are_members_unknown,
         } = dated;
         SignOutReceipt {
+            covers_user_until_now: cutoff.is_some() && receipt.scope == ScopeKind::Subject.as_str(),
             receipt,
             members_unknown: are_members_unknown,
             at: request.entry_index,

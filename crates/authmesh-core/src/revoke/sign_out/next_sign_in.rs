@@ -1,4 +1,4 @@
-//! Delays the end of a user's sign-out until the application can sign a valid token again.
+//! Delays the end of a user's sign-out until the issuer can sign a valid token again.
 //!
 //! A cutoff covers its whole second. After a password change, the next sign-in usually falls into that second.
 
@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::clocks::TOLERANCE_SECS;
-use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::time::Unix;
 use tokio::time::{sleep, timeout};
 
 use super::{SignOutReceipt, SignOuts};
 
-const MAX_WAIT: Duration = Duration::from_secs(2);
-/// The wait also lasts this much beyond the cutoff's second, because the application's clock may lag a little.
+/// An issuer whose clock is a fraction of a second ahead can move the cutoff by two seconds.
+const MAX_WAIT: Duration = Duration::from_secs(3);
+/// The wait also lasts this much beyond the cutoff's second, because the issuer's clock may lag a little.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl SignOuts {
@@ -28,31 +28,20 @@ impl SignOuts {
             .any(|kinds| !kinds.contains(&ISSUES_AFTER_CUTOFF))
     }
 
-    /// Waits only if the user's next token may come from an issuer that does not wait itself. If the wait is too short,
-    /// the receipt gets a warning.
-    pub(super) async fn await_next_sign_in(&self, result: &mut SignOutReceipt) {
-        let (Some(issuer), Some(cutoff)) = (&result.issuer, result.receipt.not_before) else {
-            return;
-        };
-        if result.scope() != ScopeKind::Subject.as_str() {
-            return;
-        }
+    /// Waits until the last cutoff of one user's receipts has passed. If that would take too long, the receipt gets a
+    /// warning instead.
+    pub async fn await_next_sign_in(&self, results: &mut [SignOutReceipt]) {
+        let node = self.revoker.node();
+        let now = |issuer: &str| node.issuer_now(issuer).wall;
 
-        let verifier = self.revoker.verifier.load_full();
-        let is_own = verifier
-            .rules_by_issuer(issuer)
-            .is_some_and(|rules| rules.own.is_some());
-        if is_own || (self.is_records_issuer(issuer) && self.has_member_that_ignores_cutoffs()) {
-            result.sign_in_blocked_until = self.wait_past_cutoff(issuer, cutoff).await;
-        }
-    }
-
-    /// Returns the time until which a sign-in may still fail, if the wait was too short.
-    async fn wait_past_cutoff(&self, issuer: &str, cutoff: Unix) -> Option<Unix> {
-        let now = || self.revoker.node().issuer_now(issuer).wall;
-        if cutoff.saturating_sub(now()) < MAX_WAIT.as_secs() {
+        let mut cutoffs: Vec<_> = results
+            .iter()
+            .filter_map(|result| self.blocking_cutoff(result))
+            .collect();
+        cutoffs.retain(|(issuer, cutoff)| cutoff.saturating_sub(now(issuer)) < MAX_WAIT.as_secs());
+        if !cutoffs.is_empty() {
             let wait = async {
-                while now() <= cutoff {
+                while cutoffs.iter().any(|(issuer, cutoff)| now(issuer) <= *cutoff) {
                     sleep(POLL_INTERVAL).await;
                 }
                 sleep(POLL_INTERVAL).await;
@@ -60,10 +49,30 @@ impl SignOuts {
             let _ = timeout(MAX_WAIT, wait).await;
         }
 
-        // If the cluster's clock is behind this node's, the application's may be too.
+        for result in results {
+            if let Some((issuer, cutoff)) = self.blocking_cutoff(result)
+                && (now(issuer) <= cutoff || self.may_be_behind(issuer, cutoff))
+            {
+                result.sign_in_blocked_until = Some(cutoff + 1);
+                result.effects = result.list_effects();
+            }
+        }
+    }
+
+    /// The issuer and the cutoff, if the revocation could cover the token of the user's next sign-in.
+    fn blocking_cutoff<'a>(&self, result: &'a SignOutReceipt) -> Option<(&'a str, Unix)> {
+        let issuer = result.issuer.as_deref()?;
+        // The token records date their tokens past the cutoff. A node without the database knows them by the receipt.
+        let has_records = !self.has_provider(issuer) || result.records.records.is_some();
+        let must_wait = result.covers_user_until_now && (!has_records || self.has_member_that_ignores_cutoffs());
+        Some((issuer, result.receipt.not_before?)).filter(|_| must_wait)
+    }
+
+    /// Whether the issuer's clock is well behind the cutoff. If it is unknown, the cluster's clock stands in for it.
+    fn may_be_behind(&self, issuer: &str, cutoff: Unix) -> bool {
         let known = self.revoker.node().ports.clock.known_times(issuer);
         let cluster_time = known.redis.map(|redis| *redis.end()).or(known.members);
-        let is_cluster_behind = cluster_time.is_some_and(|time| time.saturating_add(TOLERANCE_SECS) < cutoff);
-        (now() <= cutoff || is_cluster_behind).then_some(cutoff + 1)
+        let time = known.issuer.or(cluster_time);
+        time.is_some_and(|time| time.saturating_add(TOLERANCE_SECS) < cutoff)
     }
 }

@@ -47,33 +47,30 @@ impl SignOuts {
                 }),
             }
         }
+        let waits_for_next_second = true;
         Ok(UserSignOut {
-            receipt: self.sign_out_one(requests).await?,
+            receipt: self.sign_out_one(requests, waits_for_next_second).await?,
             marks: scopes.iter().flat_map(SignOutScopes::revocations).collect(),
             key,
         })
     }
 
     /// Only the first request may terminate sessions at the provider.
-    pub(super) async fn sign_out_one(&self, requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
+    pub(super) async fn sign_out_one(
+        &self,
+        requests: Vec<SignOutRequest>,
+        waits_for_next_second: bool,
+    ) -> Result<SignOutReceipt, RevokeError> {
         let report = begin_report(requests.get(..1).unwrap_or_default());
         let sign_outs = self.clone();
         let steps = Box::pin(async move { sign_outs.take_steps_for_one(requests).await });
         let task = self.revoker.node().run_to_end(report, steps, |result, _| match result {
-            Ok(receipt) => receipt.success.failure.clone(),
+            Ok(receipts) => receipts.iter().find_map(|receipt| receipt.success.failure.clone()),
             Err(error) => Some(error.to_string()),
         });
-        task.await?
-    }
-
-    async fn take_steps_for_one(&self, mut requests: Vec<SignOutRequest>) -> Result<SignOutReceipt, RevokeError> {
-        IdCheck::accept_any_match(requests.iter_mut().map(|request| &mut request.id_check).collect());
-        let mut results = self
-            .take_steps(requests, Wait::default())
-            .await
-            .map_err(|batch| batch.error)?;
-        for result in &mut results {
-            self.await_next_sign_in(result).await;
+        let mut results = task.await??;
+        if waits_for_next_second {
+            self.await_next_sign_in(&mut results).await;
         }
 
         let mut result = results.into_iter().reduce(merge).ok_or(RevokeError::UnknownIssuer)?;
@@ -83,6 +80,12 @@ impl SignOuts {
             *outcome.reason.get_or_insert_default() += TOKENS_ONLY_ADVICE;
         }
         Ok(result.conclude())
+    }
+
+    async fn take_steps_for_one(&self, mut requests: Vec<SignOutRequest>) -> Result<Vec<SignOutReceipt>, RevokeError> {
+        IdCheck::accept_any_match(requests.iter_mut().map(|request| &mut request.id_check).collect());
+        let results = self.take_steps(requests, Wait::default()).await;
+        results.map_err(|batch| batch.error)
     }
 
     /// Nothing is stored, because no node or service accepts the token any more.
@@ -118,12 +121,8 @@ fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
     first.tokens_without_iat |= next.tokens_without_iat;
     first.sign_in_blocked_until = first.sign_in_blocked_until.max(next.sign_in_blocked_until);
     first.late_tokens_reason = first.late_tokens_reason.or(next.late_tokens_reason);
-    first.receipt.single_copy |= next.receipt.single_copy;
-    if next.receipt.missing.len() > first.receipt.missing.len() {
-        first.receipt.missing = next.receipt.missing;
-        first.members_unknown = next.members_unknown;
-        first.receipt.confirmed_by = next.receipt.confirmed_by;
-    }
+    first.receipt.add_confirmations(&next.receipt);
+    first.members_unknown |= next.members_unknown;
     first.clock_behind_seconds = first.clock_behind_seconds.max(next.clock_behind_seconds);
     first.clock_ahead_seconds = first.clock_ahead_seconds.max(next.clock_ahead_seconds);
     if first.records.records_reason.is_none() && next.records.records.is_some() {
@@ -140,4 +139,30 @@ fn merge(mut first: SignOutReceipt, next: SignOutReceipt) -> SignOutReceipt {
         }
     }
     first
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn receipt(confirmed_by: &[&str], missing: &[&str], members_unknown: bool) -> SignOutReceipt {
+        let member = |name: &&str| json!({ "node": name, "address": "", "incarnation": name });
+        let list = |names: &[&str]| names.iter().map(member).collect::<Value>();
+        let receipt = json!({
+            "state": "committed", "scope": "subject", "confirmed_by": list(confirmed_by), "missing": list(missing),
+            "members_unknown": members_unknown,
+        });
+        serde_json::from_value(receipt).unwrap()
+    }
+
+    #[test]
+    fn a_node_that_lacks_any_of_the_revocations_is_missing() {
+        let merged = merge(
+            receipt(&["a", "b"], &["c", "d"], false),
+            receipt(&["b", "c", "d"], &["a"], true),
+        );
+        assert_eq!(json!(merged), json!(receipt(&["b"], &["a", "c", "d"], true)));
+    }
 }

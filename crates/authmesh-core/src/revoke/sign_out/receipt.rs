@@ -66,8 +66,11 @@ pub struct SignOutReceipt {
     /// expires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) tokens_without_iat: bool,
-    /// Present if a service has signed out a user of its own tokens, and the revocation still covers new tokens. This
-    /// is the Unix time from which the user can sign in again.
+    /// Whether the target is a user, and the node has chosen the cutoff.
+    #[serde(skip)]
+    pub(super) covers_user_until_now: bool,
+    /// Present if the sign-out of one user has waited for the next second, and the revocation may still cover new
+    /// tokens. This is the Unix time from which the user can sign in again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) sign_in_blocked_until: Option<Unix>,
     /// The other fields in words, for people to read.
@@ -230,6 +233,7 @@ impl SignOutReceipt {
             other_issuers,
             tokens_without_user,
             tokens_without_iat,
+            covers_user_until_now: _,
             sign_in_blocked_until,
             effects: _,
         } = self;
@@ -255,8 +259,9 @@ impl SignOutReceipt {
         effects.extend(clock_ahead_seconds.map(describe_fast_clock));
         effects.extend(describe_id_check(id_check));
 
-        let widened = "to the whole subject, because more than 64 of its tokens were revoked individually";
-        effects.extend(is_widened.then(|| Effect::new("widened", Info, widened)));
+        let widened = "to the user's older tokens on all devices, because 64 of their tokens are already revoked, and \
+                       the table of revocations is at least a quarter full";
+        effects.extend(is_widened.then(|| Effect::new("widened", Warning, widened)));
         effects.push(Effect::new("kept", Info, "until").with_time(*expires));
         effects.push(describe_commit(*state, *single_copy, *forgotten_at_restart));
         effects.extend(describe_nodes("acked by", Info, confirmed_by));

@@ -44,7 +44,7 @@ impl SignOuts {
         Ok(requests)
     }
 
-    fn has_provider(&self, issuer: &str) -> bool {
+    pub(super) fn has_provider(&self, issuer: &str) -> bool {
         !self.is_records_issuer(issuer) && !issuer.ends_with(API_KEYS_SUFFIX)
     }
 

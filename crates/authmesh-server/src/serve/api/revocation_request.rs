@@ -104,7 +104,8 @@ target_request! {
     #[schemars(rename = "Revocation")]
     RevokeRequest {
         /// Revokes the `subject` at every issuer that this node knows, instead of at one `issuer`. This includes the
-        /// subject's sessions and API keys in the token records. The response has one receipt for each issuer.
+        /// subject's sessions, API keys, links and codes in the token records. The response has one receipt for each
+        /// issuer.
         #[serde(default)]
         all_issuers: bool,
         /// The reason for the revocation, which is recorded in the audit trail.
@@ -138,6 +139,10 @@ target_request! {
         /// what has been confirmed so far. In a batch, the longest deadline applies to all revocations.
         #[schemars(range(min = 0, max = 60), extend("default" = 2))]
         deadline_seconds: Option<f64>,
+        /// Whether the response for a `subject` waits until the second of the cutoff has passed, so that the user's
+        /// next token is valid. The revocation takes effect at once. Lists and requests with `not_before` never wait.
+        #[schemars(with = "Option<bool>", extend("default" = true))]
+        wait_for_next_second: Option<bool>,
     }
 }
 
@@ -299,6 +304,10 @@ impl RevokeRequest {
     /// The person or system that the request names as its author.
     pub(crate) fn stated_author(&self) -> Option<String> {
         self.by.clone()
+    }
+
+    pub(crate) fn waits_for_next_second(&self) -> bool {
+        self.wait_for_next_second.unwrap_or(true)
     }
 
     pub(crate) const fn sets_wait(&self) -> bool {

@@ -130,7 +130,11 @@ impl TestServer {
         text_body(call(&self.forward, "GET", "/metrics", &[], "").await).await
     }
 
-    async fn revoke(&self, body: Value) -> (u16, Value) {
+    /// Does not wait for the next second.
+    async fn revoke(&self, mut body: Value) -> (u16, Value) {
+        if body.get("subject").is_some() {
+            body["wait_for_next_second"] = false.into();
+        }
         self.post("/v1/revocations", body).await
     }
 

@@ -6,6 +6,7 @@ mod bulk;
 mod cache;
 mod members;
 mod misses;
+mod next_sign_in;
 mod observations;
 mod openapi;
 mod revocations;

@@ -380,16 +380,16 @@ async fn a_follower_cannot_revoke_the_key_of_a_service() {
 #[tokio::test]
 async fn services_leave_room_in_the_table_for_operators() {
     let node = FollowerFixture::with(|builder, provider| provider.add_to(builder).max_revocations(40)).await;
-    let user = |number: u32| json!({ "subject": format!("user-{number}"), "issuer": node.provider.url() });
+    let session = |number: u32| json!({ "session": format!("session-{number}"), "issuer": node.provider.url() });
     let mut statuses = Vec::new();
     for number in 0..41 {
-        statuses.push(node.post("sign-out", user(number)).await.0);
+        statuses.push(node.post("sign-out", session(number)).await.0);
     }
     statuses.dedup();
     assert_eq!(statuses, [200, 503]);
     let form = format!("token={}", node.provider.token("ann"));
     assert_eq!(node.post_form("/revoke", &form).await.0, 503);
-    let (status, receipt) = send(&node.apis.operators, "POST", "/v1/revocations", user(40).to_string()).await;
+    let (status, receipt) = send(&node.apis.operators, "POST", "/v1/revocations", session(40).to_string()).await;
     assert_eq!(status, 200, "{receipt}");
 }
 

@@ -48,6 +48,7 @@ pub(crate) async fn revoke(
             let counts_evicted = query.count.as_deref() == Some("true");
             let wait = body.wait()?;
             let has_all_issuers = body.has_all_issuers();
+            let waits_for_next_second = body.waits_for_next_second();
             let batch_index = None;
             let author = caller.author(body.stated_author());
             let requests = body
@@ -60,6 +61,9 @@ pub(crate) async fn revoke(
                 .sign_out(requests, wait)
                 .await
                 .map_err(|batch| batch.error)?;
+            if waits_for_next_second {
+                app.sign_outs.steps.await_next_sign_in(&mut receipts).await;
+            }
             if has_all_issuers {
                 return Ok(Json(RevokeResponse::Many { receipts }));
             }
