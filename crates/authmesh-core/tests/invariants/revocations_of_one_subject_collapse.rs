@@ -1,16 +1,25 @@
 //! Invariant 10 for a user who logs in and out in a loop: the number of revocations stays bounded, and no later login
-//! is revoked.
+//! is revoked. While the table has plenty of room, no other token is revoked at all.
 
 use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
 use authmesh_core::proto::time::Unix;
-use authmesh_core::{AuthMesh, CommitState, KeyPolicy, Receipt, RevocationRequest, Subject, Token, VerifyError};
+use authmesh_core::{
+    AuthMesh, CommitState, EffectStatus, KeyPolicy, Receipt, RevocationRequest, Subject, Token, VerifyError,
+};
 use serde_json::json;
 
 use crate::support::{
-    START, TestIssuer, assert_all_revoked, builder_with, eventually, join, manual_clock_cluster, node, one_node,
+    START, TestIssuer, assert_all_revoked, builder, builder_with, eventually, join, manual_clock_cluster,
 };
+
+/// 64 revocations fill a quarter of this table.
+const SMALL_TABLE: usize = 256;
+
+async fn node(name: &str, cluster: &Cluster, issuer: &TestIssuer) -> AuthMesh {
+    join(builder(name, issuer).max_revocations(SMALL_TABLE), cluster).await
+}
 
 fn token(issuer: &TestIssuer, user: &str, n: usize, issued_at: Unix) -> String {
     issuer.token_with(json!({"sub": user, "jti": format!("{user}-{n}"), "iat": issued_at, "exp": issued_at + 7200}))
@@ -26,6 +35,32 @@ async fn is_revoked(mesh: &AuthMesh, token: &str) -> bool {
         Err(VerifyError::Revoked(_)) => true,
         Err(error) => panic!("{error}"),
     }
+}
+
+#[tokio::test]
+async fn other_devices_stay_signed_in_until_the_table_is_a_quarter_full() {
+    let issuer = TestIssuer::new();
+    let a = join(builder("a", &issuer).max_revocations(400), &Cluster::new()).await;
+    let now = issuer.now();
+    let other_device = token(&issuer, "alice", 900, now - 200);
+    for n in 0..100 {
+        assert!(
+            !log_out(&a, &token(&issuer, "alice", n, now - 100)).await.collapsed,
+            "{n}"
+        );
+    }
+    assert!(!is_revoked(&a, &other_device).await);
+
+    let last = token(&issuer, "alice", 100, now - 100);
+    let caller = a.verifier().verify(&last).await.unwrap();
+    let receipt = a.sign_out_token(&caller).await.unwrap();
+    assert!(receipt.revocation().collapsed);
+    let widened = receipt
+        .list_effects()
+        .into_iter()
+        .find(|effect| effect.name == "widened");
+    assert_eq!(widened.unwrap().status, EffectStatus::Warning);
+    assert_all_revoked(&a, &[last, other_device]).await;
 }
 
 /// The revocation of the subject reaches no further than the newest revoked token.
@@ -82,19 +117,23 @@ async fn beyond_64_revoked_tokens_their_subject_is_revoked() {
 
 #[tokio::test]
 async fn revocations_of_one_batch_collapse_too() {
-    let (_, issuer, a) = one_node().await;
+    let issuer = TestIssuer::new();
+    let a = node("a", &Cluster::new(), &issuer).await;
     let now = issuer.now();
+    let others = (0..64).map(|n| Subject::new(issuer.url(), format!("user-{n}")));
+    a.revoke_all(others).await.unwrap();
     let tokens: Vec<_> = (0..80).map(|n| token(&issuer, "alice", n, now - 100)).collect();
     let batch = tokens.iter().map(|token| Token::new(token.as_str()));
     let receipts = a.revoke_all(batch).await.unwrap();
     assert_eq!(receipts.iter().filter(|receipt| receipt.collapsed).count(), 16);
-    assert_eq!(a.stats().revocations(), 65);
+    assert_eq!(a.stats().revocations(), 64 + 65);
     assert_all_revoked(&a, &tokens).await;
 }
 
 #[tokio::test]
 async fn a_revocation_with_an_exception_does_not_collapse() {
-    let (_, issuer, a) = one_node().await;
+    let issuer = TestIssuer::new();
+    let a = node("a", &Cluster::new(), &issuer).await;
     let now = issuer.now();
     for n in 0..65 {
         log_out(&a, &token(&issuer, "alice", n, now - 100)).await;
@@ -114,7 +153,8 @@ async fn a_revocation_with_an_exception_does_not_collapse() {
 async fn nothing_collapses_where_tokens_may_lack_iat() {
     let issuer = TestIssuer::new();
     let rules = issuer.rules().danger_without_issued_at();
-    let a = join(builder_with(&issuer, KeyPolicy::default(), rules), &Cluster::new()).await;
+    let builder = builder_with(&issuer, KeyPolicy::default(), rules);
+    let a = join(builder.max_revocations(SMALL_TABLE), &Cluster::new()).await;
     let now = issuer.now();
     for n in 0..66 {
         assert!(!log_out(&a, &token(&issuer, "alice", n, now - 100)).await.collapsed);
@@ -126,7 +166,8 @@ async fn nothing_collapses_where_tokens_may_lack_iat() {
 async fn a_sub_that_all_users_share_is_never_revoked() {
     let issuer = TestIssuer::new();
     let rules = issuer.rules().named_claim("subject", "/user_id");
-    let a = join(builder_with(&issuer, KeyPolicy::default(), rules), &Cluster::new()).await;
+    let builder = builder_with(&issuer, KeyPolicy::default(), rules);
+    let a = join(builder.max_revocations(SMALL_TABLE), &Cluster::new()).await;
     let token = |user, n: usize| issuer.token_with(json!({"sub": "app", "user_id": user, "jti": n.to_string()}));
     let bystander = token(Some("ben"), 0);
     for user in [Some("ann"), None] {

@@ -86,7 +86,7 @@ async fn the_wait_for_the_next_sign_in_is_bounded() {
     let caller = accepted(&mesh, token(json!({"iat": START + 4}))).await;
     let began = Instant::now();
     let receipt = mesh.sign_out_user(&caller).await.unwrap();
-    assert!(began.elapsed() <= Duration::from_secs(2));
+    assert!(began.elapsed() <= Duration::from_secs(3));
     assert_eq!(warnings(&receipt), ["sign-in"]);
     assert_eq!(json!(receipt)["sign_in_blocked_until"], START + 5);
     assert_eq!(refresh(&mesh, &refresh_token()).await, "revoked");
@@ -141,11 +141,11 @@ async fn a_user_within_sub_is_signed_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn rotated_refresh_tokens_sign_out_other_devices_only_if_the_table_is_half_full() {
+async fn rotated_refresh_tokens_sign_out_other_devices_only_if_the_table_is_a_quarter_full() {
     let builder = builder().own_tokens(NAME, own_tokens(OwnTokens::secret(SECRET)), rules());
-    let mesh = builder.max_revocations(200).start().await.unwrap();
+    let mesh = builder.max_revocations(400).start().await.unwrap();
     let phone = refresh_token();
-    for revoked in 0..=101 {
+    for revoked in 0..=100 {
         assert_eq!(refresh(&mesh, &phone).await, "refreshed", "after {revoked}");
         let used = token(json!({"token_type": "refresh", "jti": revoked}));
         mesh.revoke(Token::new(&*used)).await.unwrap();

@@ -184,11 +184,18 @@ async fn standalone_node_detects_token_records_by_their_session_ids() {
 /// More revocations of one owner than a node makes before it revokes the subject instead.
 const MANY: usize = 70;
 
+/// 64 revocations fill a quarter of this node's table.
+async fn node_with_a_small_table() -> (AuthMesh, authmesh_tokens::Tokens) {
+    let table = Table::new(MemoryStore::default()).ring(key_ring());
+    let builder = AuthMesh::builder().key_ring(key_ring()).max_revocations(256);
+    let mesh = builder.tokens(&table, ISSUER, AUDIENCE).start().await.unwrap();
+    let tokens = table.tokens(&mesh).await.unwrap();
+    (mesh, tokens)
+}
+
 #[tokio::test]
 async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
-    let setup = TokenCluster::in_memory(1).await;
-    let mesh = setup.node(0);
-    let tokens = &setup.tokens[0];
+    let (mesh, tokens) = &node_with_a_small_table().await;
     let production = tokens.create(NewToken::api_key("ci-bot")).await.unwrap();
     for _ in 0..MANY {
         let job = tokens.create(NewToken::api_key("ci-bot")).await.unwrap();
@@ -205,9 +212,7 @@ async fn many_revoked_keys_leave_the_owners_other_keys_alone() {
 
 #[tokio::test]
 async fn many_revoked_access_tokens_leave_the_owners_sessions_alone() {
-    let setup = TokenCluster::in_memory(1).await;
-    let mesh = setup.node(0);
-    let tokens = &setup.tokens[0];
+    let (mesh, tokens) = &node_with_a_small_table().await;
     let session = tokens.create(NewToken::session("alice")).await.unwrap();
     let signed = [(); MANY].map(|()| tokens.sign(Claims::new("alice", AUDIENCE)).unwrap());
     for (n, token) in signed.into_iter().enumerate() {

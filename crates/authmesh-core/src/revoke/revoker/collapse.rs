@@ -1,8 +1,9 @@
 //! Limits the revocations that one user can cause by logging in and out all the time, by collapsing them into one.
 //!
 //! The node counts its active revocations of single tokens per subject. After [`MAX_REVOKED_TOKENS_PER_SUBJECT`] of
-//! them, the next one revokes the subject instead, up to the newest `iat` of those tokens, so that later tokens stay
-//! valid. Only tokens that were verified here count, since a `sid` or a `jti` alone does not identify the subject.
+//! them, and once the table is a quarter full, the next one revokes the subject instead. It does so up to the newest
+//! `iat` of those tokens, so that later tokens stay valid. Only tokens that were verified here count, since a `sid` or
+//! a `jti` alone does not identify the subject.
 //!
 //! Revocations are never evicted, so one user could otherwise fill the table. Each node has its own counters, which use
 //! at most 10 MB. A shared count would need the subject in every revocation. That would make each a quarter larger, and
@@ -59,15 +60,10 @@ impl Revoker {
         })
     }
 
-    /// At an application's own issuer, a collapse also covers the refresh tokens of the user's other devices, and so
-    /// signs them out. That is justified only while the table is over half full.
-    pub(super) fn may_collapse(&self, issuer: &str) -> bool {
-        let verifier = self.verifier.load();
-        let is_own = verifier
-            .rules_by_issuer(issuer)
-            .is_some_and(|rules| rules.own.is_some());
+    /// A collapse signs out the user's other devices, which only a table that is filling up justifies.
+    pub(super) fn may_collapse(&self) -> bool {
         let table = self.node().revocations();
-        !is_own || table.revocation_count() > table.cap() / 2
+        table.revocation_count() >= table.cap() / 4
     }
 }
 

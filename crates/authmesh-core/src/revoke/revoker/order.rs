@@ -261,7 +261,7 @@ impl RevocationRequest {
             .token_subject
             .filter(|_| is_replaceable)
             .and_then(|owner| Some((owner, revoker.subjects.add_token(now.wall, scope.id, owner, expires)?)))
-            .filter(|_| revoker.may_collapse(&scope.issuer));
+            .filter(|_| revoker.may_collapse());
         if let Some((owner, not_before)) = subject_revocation {
             revocation.key.scope = owner.subject;
             // The caller did not ask for a sign-out, so the subject's API keys and sessions in the database survive.
