@@ -44,13 +44,12 @@ Revoking a list with --from:
   - Lines that begin with # and a space are comments. See docs/sign-out/many-users.md for the file formats.
 
 Exit codes:
-  0  the revocation is committed (with --confirm all-live: and confirmed by every live member)
+  0  the sign-out has succeeded (with --confirm all-live: and every live member has confirmed it)
   1  the node rejected the request, you did not confirm, or some rows of --from failed
-  2  the sign-out is incomplete: the revocation is unconfirmed, the node's clock is behind, the provider
-     failed, or token records were not revoked. Also a failed request to the node, or a usage error.
-     It is safe to run the command again
-  3  with --strict: the ID was revoked, but it probably matches no token, or has tokens at another issuer.
-     Also any other sign-out that has not succeeded, such as of a session that the provider cannot terminate
+  2  the sign-out has not succeeded: the revocation is unconfirmed, the node's clock is behind, the provider
+     has not terminated the sessions, or token records were not revoked. Also a failed request to the node,
+     or a usage error. It is safe to run the command again
+  3  with --strict: the ID was revoked, but it probably matches no token, or has tokens at another issuer
 
 Examples:
   authmesh revoke --subject alice --why \"password changed\"
@@ -83,8 +82,8 @@ pub(crate) struct RevokeArgs {
     /// Revoke access tokens only. Do not call the identity provider to terminate the user's sessions and refresh tokens
     #[arg(long)]
     tokens_only: bool,
-    /// Exit with code 3 if a sign-out has not fully succeeded, or if an ID does not resemble the IDs in the issuer's
-    /// tokens or also has tokens at another issuer. The ID is still revoked
+    /// Exit with code 3 if an ID does not resemble the IDs in the issuer's tokens, or also has tokens at another issuer.
+    /// The ID is still revoked
     #[arg(long, conflicts_with = "token")]
     strict: bool,
     /// Revoke every value in this file, or in standard input for `-`. The file is a list with one value per line, a
@@ -111,7 +110,8 @@ pub(crate) struct RevokeArgs {
     /// Issuer of the tokens [default: the node's issuer, if it has only one]
     #[arg(long, value_name = "URL", value_parser = NonEmptyStringValueParser::new(), conflicts_with = "token")]
     issuer: Option<String>,
-    /// Revoke the subject at every issuer that the node knows. This permanently revokes the subject's API keys too
+    /// Revoke the subject at every issuer that the node knows. This permanently revokes the subject's API keys,
+    /// links and codes too
     #[arg(long, conflicts_with_all = ["issuer", "session", "jti", "kid", "thumbprint", "whole_issuer", "token", "except_token_file"])]
     all_issuers: bool,
     /// Reason to record with the revocation, at most 256 bytes. Do not put secrets in it

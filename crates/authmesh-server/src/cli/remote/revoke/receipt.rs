@@ -1,6 +1,6 @@
 //! Prints the receipt of a revocation, and selects the exit code.
 
-use authmesh_core::sign_out::{EffectStatus, SignOutReceipt};
+use authmesh_core::sign_out::SignOutReceipt;
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};
@@ -26,18 +26,13 @@ pub(super) fn print(result: &SignOutReceipt, target: &str, io: &mut Io<'_>) -> R
     Ok(())
 }
 
-/// `Error` if a step failed or, with `all_live`, if a live node has not acknowledged a revocation. With `strict`,
-/// `Warning` for any other sign-out that has not succeeded, or that may be ineffective.
+/// `Error` unless every sign-out has succeeded and, with `all_live`, every live node has acknowledged it. With
+/// `strict`, `Warning` for a sign-out that may be ineffective.
 pub(super) fn select_exit(results: &[SignOutReceipt], all_live: bool, strict: bool) -> Exit {
-    let mut effects = results.iter().flat_map(SignOutReceipt::list_effects);
-    let has_failed = effects.any(|effect| effect.status == EffectStatus::Failed);
-    if has_failed || (all_live && results.iter().any(SignOutReceipt::has_missing_nodes)) {
+    let is_complete = |result: &SignOutReceipt| result.succeeded() && !(all_live && result.has_missing_nodes());
+    if !results.iter().all(is_complete) {
         Exit::Error
-    } else if strict
-        && results
-            .iter()
-            .any(|result| !result.succeeded() || result.may_be_ineffective())
-    {
+    } else if strict && results.iter().any(SignOutReceipt::may_be_ineffective) {
         Exit::Warning
     } else {
         Exit::Success

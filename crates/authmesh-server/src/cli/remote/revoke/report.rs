@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use authmesh_core::sign_out::{Effect, EffectStatus, join_names};
+use authmesh_core::sign_out::{Effect, join_names};
 use serde_json::json;
 
 use super::bulk::{BulkRun, Interruption};
@@ -82,7 +82,7 @@ impl BulkRun<'_> {
             let _ = std::fs::remove_file(file);
         }
 
-        let is_incomplete = effects.iter().any(|effect| effect.status == EffectStatus::Failed)
+        let is_incomplete = self.journal.has_unsuccessful
             || !provider_failures.is_empty()
             || (self.args.confirm == "all-live" && everywhere < committed);
         let may_be_ineffective = *id_warnings > 0 || effects.iter().any(|effect| effect.name == Effect::OTHER_ISSUERS);
@@ -91,7 +91,7 @@ impl BulkRun<'_> {
             Exit::CheckFailed
         } else if is_incomplete {
             Exit::Error
-        } else if self.args.strict && (self.journal.has_unsuccessful || may_be_ineffective) {
+        } else if self.args.strict && may_be_ineffective {
             Exit::Warning
         } else {
             Exit::Success

@@ -607,10 +607,16 @@ fn the_progress_line_names_the_phase() {
 }
 
 #[test]
-fn strict_passes_no_list_with_a_sign_out_that_has_not_succeeded() {
-    let response = r#"{"committed":1,"everywhere":1,"missing":[],"receipts":[
+fn a_list_with_a_sign_out_that_has_not_succeeded_exits_with_2() {
+    const NOT_ASKED: &str = r#"{"committed":1,"everywhere":1,"missing":[],"receipts":[
         {"at":0,"state":"committed","scope":"subject","provider":{"state":"not asked"}}]}"#;
-    let node = TestNode::start(10, [(1, 200, response)]);
-    let output = node.revoke(&["-", "--yes", "--strict"]).stdin("ann\n").run();
-    output.assert_exit(Exit::Warning);
+    const READ_ONLY: &str = r#"{"committed":1,"everywhere":1,"missing":[],"receipts":[
+        {"at":0,"state":"committed","scope":"subject","records":"pending","records_reason":"read-only"}]}"#;
+    for response in [NOT_ASKED, READ_ONLY] {
+        let node = TestNode::start(10, [(1, 200, response)]);
+        node.revoke(&["-", "--yes"])
+            .stdin("ann\n")
+            .run()
+            .assert_exit(Exit::Error);
+    }
 }

@@ -525,23 +525,21 @@ fn the_receipt_says_when_the_id_could_not_be_checked() {
 }
 
 #[test]
-fn strict_passes_only_a_sign_out_that_has_succeeded() {
+fn only_a_sign_out_that_has_succeeded_exits_with_0() {
     let provider = |state| json!({ "provider": { "state": state } });
     for (changes, exit) in [
         (provider("ended"), Exit::Success),
         (provider("not configured"), Exit::Success),
-        (provider("not asked"), Exit::Warning),
-        (provider("not found"), Exit::Warning),
-        (provider("partly ended"), Exit::Warning),
-        (provider("pending"), Exit::Warning),
+        (provider("not asked"), Exit::Error),
+        (provider("not found"), Exit::Error),
+        (provider("partly ended"), Exit::Error),
+        (provider("pending"), Exit::Error),
         (provider("a state of a later release"), Exit::Error),
         (
             json!({ "records": "pending", "records_reason": "no route" }),
-            Exit::Warning,
+            Exit::Error,
         ),
     ] {
-        node(changes)
-            .run(&["revoke", "--subject", "ann", "--strict"])
-            .assert_exit(exit);
+        node(changes).run(&["revoke", "--subject", "ann"]).assert_exit(exit);
     }
 }

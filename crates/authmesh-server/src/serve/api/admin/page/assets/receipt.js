@@ -12,10 +12,9 @@ function effectRow({ name, status, text, time: at }) {
 }
 
 function summarize(targetName, receipts) {
-  const has = (status) => receipts.some((receipt) => receipt.effects.some((effect) => effect.status === status));
-  if (has("failed")) return ["bad", `The revocation of ${targetName} is incomplete.`];
+  if (!receipts.every((receipt) => receipt.succeeded)) return ["bad", `The revocation of ${targetName} is incomplete.`];
   if (receipts.some((receipt) => receipt.missing.length > 0)) return ["warn", `Revoked ${targetName}. Some nodes have not confirmed the revocation yet.`];
-  if (has("warning")) return ["warn", `Revoked ${targetName} on all nodes. Check the warnings.`];
+  if (receipts.some((receipt) => receipt.effects.some((effect) => effect.status === "warning"))) return ["warn", `Revoked ${targetName} on all nodes. Check the warnings.`];
   return ["", `Revoked ${targetName} on all nodes.`];
 }
 
