@@ -72,7 +72,7 @@ fn every_invariant_holds_for_the_eventful_days_of_a_month() {
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
 fn every_invariant_holds_for_a_month() {
-    assert_all_hold(&[0, 1, 2, 3, 4, 23, 29].map(Scenario::month));
+    assert_all_hold(&[0, 1, 2, 3, 4, 5, 23, 29].map(Scenario::month));
 }
 
 /// On day 28, a node starts without Redis. Later, it fills an emptied Redis 36 s after a revocation has expired.

@@ -375,16 +375,19 @@ impl Startup {
 impl Startup {
     /// Returns whether the node has, or has ever had, the revocations of its cluster.
     pub(super) fn update_loaded(&mut self, log_reader: &LogReader, gossip: GossipLoad) -> bool {
-        let is_complete = self.writer_check.has_passed() || self.has_read_whole_snapshot;
-        self.is_loaded =
-            self.is_loaded || (is_complete && !self.lacks_revocations() && self.has_read_cluster(log_reader, gossip));
+        self.is_loaded = self.is_loaded || (self.is_complete() && self.has_read_cluster(log_reader, gossip));
         self.is_loaded
+    }
+
+    /// Whether the node waits for no further revocations. Members write them back to an emptied Redis one by one.
+    const fn is_complete(&self) -> bool {
+        (self.writer_check.has_passed() || self.has_read_whole_snapshot) && !self.lacks_revocations()
     }
 
     /// Whether the node knows the lifetime guarantees of its cluster. A snapshot is not enough for that.
     pub(super) fn has_guarantees(&self, log_reader: &LogReader, gossip: GossipLoad) -> bool {
         let by_log = (self.shares_log || gossip == GossipLoad::Off) && log_reader.loaded();
-        !self.lacks_revocations() && (by_log || gossip == GossipLoad::Done)
+        self.is_complete() && (by_log || gossip == GossipLoad::Done)
     }
 
     /// Whether the node must stay blind, whatever the logs and the members prove.

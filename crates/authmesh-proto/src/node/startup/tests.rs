@@ -151,6 +151,18 @@ fn a_failed_read_restarts_the_timeout_of_a_writer() {
 }
 
 #[test]
+fn a_node_may_lack_guarantees_while_a_member_writes_back() {
+    let (mut startup, logs) = (startup(), loaded_logs(head(NOON), at(0)));
+    assert!(!outwaits_writer(&mut startup, 0, Some(1)));
+    assert!(!startup.has_guarantees(&logs, GossipLoad::Off));
+
+    assert!(outwaits_writer(&mut startup, 1, None));
+    let logs = loaded_logs(head(NOON), at(2));
+    sent(|outbox| startup.check_writers(at(2), elapsed(2), &logs, GossipLoad::Off, &Rules, outbox));
+    assert!(startup.has_guarantees(&logs, GossipLoad::Off));
+}
+
+#[test]
 fn a_load_from_a_member_needs_no_check_for_writers() {
     let (mut startup, logs) = (startup(), unloaded_logs());
     sent(|outbox| startup.check_writers(at(0), elapsed(0), &logs, GossipLoad::Done, &Rules, outbox));
