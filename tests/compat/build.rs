@@ -1,17 +1,19 @@
-//! Takes the examples of the first version from Git, and declares them as modules in `examples.rs`.
+//! Takes the examples of the last release from Git, and declares them as modules in `examples.rs`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-const FIRST_VERSION: &str = "4b633e2751aa21d706440dd5e53321caa13112a7";
-const EXAMPLES: [&str; 7] = [
+const LAST_RELEASE: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
+const EXAMPLES: [&str; 9] = [
     "actix",
     "axum",
     "custom_data",
     "logout",
     "many_issuers",
+    "postgres_cache",
     "redis_tls",
+    "service",
     "tonic",
 ];
 
@@ -41,9 +43,9 @@ fn declare_modules(folder: &Path) -> io::Result<String> {
     Ok(format!("{text}const COMPILED_EXAMPLES: usize = {};\n", EXAMPLES.len()))
 }
 
-/// Writes a file of the first version's `docs/examples` directly into `folder`, and returns its path.
+/// Writes a file of the last release's `docs/examples` directly into `folder`, and returns its path.
 fn check_out(path: &str, folder: &Path) -> io::Result<PathBuf> {
-    let object = format!("{FIRST_VERSION}:docs/examples/{path}");
+    let object = format!("{LAST_RELEASE}:docs/examples/{path}");
     let output = Command::new("git").args(["cat-file", "blob", &object]).output()?;
     if !output.status.success() {
         return Err(io::ErrorKind::NotFound.into());

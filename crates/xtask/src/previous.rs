@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 use crate::{Error, Result};
 
 /// What counts as the last release until the first tag exists.
-const FALLBACK_COMMIT: &str = "4ad729b32b51a64c9aab5bc810a3c16bb94cf348";
+const FALLBACK_COMMIT: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
 
 /// The oldest version whose data must still open. It has no revocations by claims, which one test depends on.
 const OLDEST_COMMIT: &str = "4b633e2751aa21d706440dd5e53321caa13112a7";

@@ -1,4 +1,4 @@
-//! Programs written for authmesh 0.1.0, and every public path of that version. They only have to compile.
+//! The examples of the last release, and every public path of the first version. They only have to compile.
 //!
 //! Change nothing here to make it compile: it stands for programs that authmesh's authors cannot change.
 #![allow(warnings, clippy::all)]
@@ -13,8 +13,8 @@ mod fields;
 mod paths;
 
 #[test]
-fn the_examples_of_the_first_version_compile() {
+fn the_examples_of_the_last_release_compile() {
     if COMPILED_EXAMPLES == 0 {
-        authmesh_test_support::tools::missing_input("this clone does not have the commit of the first version");
+        authmesh_test_support::tools::missing_input("this clone does not have the commit of the last release");
     }
 }

@@ -21,9 +21,9 @@ pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fb
 /// The last commit whose packages could not sign a caller out by their claims.
 const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
 /// The first release whose packages read tags and send reports.
-pub(super) const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
+const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
 const COMMIT_WITH_OWN_TOKENS: &str = "e94d03e8eb269b6a94562b53d618d2243bc185ef";
-const COMMIT_OF_LAST_RELEASE: &str = "4ad729b32b51a64c9aab5bc810a3c16bb94cf348";
+pub(super) const COMMIT_OF_LAST_RELEASE: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {

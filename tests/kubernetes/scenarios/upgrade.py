@@ -10,8 +10,8 @@ from scenarios.gitops import sync
 
 # A version of the chart that has its generated secrets in the release's manifest.
 EARLIER_COMMIT = "5c3da4aa"
-# A version that repeats variables, and whose gossip Service has two ports with one number.
-PREVIOUS_COMMIT = "4ad729b3"
+# The last release.
+PREVIOUS_COMMIT = "3db6790f"
 
 
 def extract_chart(release: Release, commit: str) -> Path:
@@ -93,13 +93,12 @@ def previous_chart_with_gitops(release: Release) -> None:
 
 
 def own_pod_ip_variable(release: Release) -> None:
-    """workload.extraEnv may define POD_IP. A release of Helm 3 that has it twice does not lose it in an upgrade."""
+    """workload.extraEnv may define POD_IP, and an upgrade does not lose it."""
     pod_ip = {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}
     # A node does not start unless Kubernetes can expand this.
     release.values["workload"]["extraEnv"] = [pod_ip, {"name": "AUTHMESH_SERVER_LISTEN", "value": "$(POD_IP):8400"}]
     current_chart = release.chart
-    if release.namespace.helm_version == 3:
-        release.chart = extract_chart(release, PREVIOUS_COMMIT)
+    release.chart = extract_chart(release, PREVIOUS_COMMIT)
     release.install()
     release.revoke("bob")
 

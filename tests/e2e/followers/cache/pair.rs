@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::deployment::{READY_TIMEOUT, cache, until_status};
 use crate::followers::secret;
-use crate::followers::setups::{COMMIT_WITH_TAGS, install_from};
+use crate::followers::setups::{COMMIT_OF_LAST_RELEASE, install_from};
 
 pub(super) const FOLLOWERS: &str = "followers = [\"orders-api\"]\nfollowers_may_sign_out = [\"orders-api\"]\n";
 
@@ -45,10 +45,10 @@ impl Pair {
         if tools::previous_binary().is_none() {
             tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
         }
-        let packages = Arc::new(install_from(COMMIT_WITH_TAGS));
+        let packages = Arc::new(install_from(COMMIT_OF_LAST_RELEASE));
         let go = Arc::new(tempfile::tempdir().unwrap());
         let mut git = command("git");
-        git.args(["archive", &format!("{COMMIT_WITH_TAGS}:clients/go"), "--output"]);
+        git.args(["archive", &format!("{COMMIT_OF_LAST_RELEASE}:clients/go"), "--output"]);
         run(git.arg(go.path().join("go.tar")).current_dir(root()));
         run(command("tar").args(["-xf", "go.tar"]).current_dir(&*go));
         run(tools::go().args(["build", "./internal/testservice"]).current_dir(&*go));
