@@ -65,7 +65,7 @@ async fn check_receipts(node: &Authmesh, steps: Value) {
 async fn the_page_warns_that_a_node_will_forget_a_revocation() {
     tools::require("chromium");
     let idp = MockProvider::start().await;
-    let unusable_state_dir = "STATE_DIRECTORY=/dev/null/state exec \"$@\"";
+    let unusable_state_dir = "STATE_DIRECTORY=$PWD/missing exec \"$@\"";
     let node = Authmesh::builder(&idp.issuer()).shell(unusable_state_dir).start().await;
     let step =
         json!({ "target": "jti", "value": "forgotten", "colour": "amber", "says": ["lost when the node stops"] });
