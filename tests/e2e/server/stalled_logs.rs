@@ -53,7 +53,7 @@ async fn dropped(node: &Authmesh, kind: &str) -> u64 {
 }
 
 async fn sign_out(node: &Authmesh, user: &str) {
-    let order = json!({ "subject": user, "why": "signed out ".repeat(20) });
+    let order = json!({ "subject": user, "why": "signed out ".repeat(20), "wait_for_next_second": false });
     let answer = node.admin(Method::POST, "/v1/revocations", Some(&order)).await;
     answer.expect(200, user);
 }

@@ -156,9 +156,8 @@ fn a_node_may_lack_guarantees_while_a_member_writes_back() {
     assert!(!outwaits_writer(&mut startup, 0, Some(1)));
     assert!(!startup.has_guarantees(&logs, GossipLoad::Off));
 
-    assert!(outwaits_writer(&mut startup, 1, None));
-    let logs = loaded_logs(head(NOON), at(2));
-    sent(|outbox| startup.check_writers(at(2), elapsed(2), &logs, GossipLoad::Off, &Rules, outbox));
+    assert!(outwaits_writer(&mut startup, 25, Some(1)));
+    check_writers(&mut startup, 26);
     assert!(startup.has_guarantees(&logs, GossipLoad::Off));
 }
 

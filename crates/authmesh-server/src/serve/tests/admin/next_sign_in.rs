@@ -8,12 +8,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::serve::tests::{CREDENTIAL, admin_api, send};
 
+type OrderAt = fn(u64) -> Value;
+
 #[tokio::test(start_paused = true)]
 async fn only_the_sign_out_of_one_user_up_to_now_waits() {
     let cluster = TestMesh::of(1).await;
     let admin = admin_api(cluster[0].clone(), CREDENTIAL);
     let clock = cluster.clock();
-    let orders: [(fn(u64) -> Value, bool); 7] = [
+    let orders: [(OrderAt, bool); 7] = [
         (|_| json!({ "subject": "ann" }), true),
         (|_| json!({ "subject": "ann", "all_issuers": true }), true),
         (|_| json!({ "subject": "ann", "wait_for_next_second": false }), false),
