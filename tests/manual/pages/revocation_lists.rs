@@ -42,7 +42,8 @@ const EXAMPLES: [Example; 4] = [
         claim: "sid",
         revoked: &["08a5019c", "5d41402a"],
         spared: &["7d793037"],
-        exit_code: 0,
+        // The development issuer cannot terminate a single session.
+        exit_code: 2,
     },
     Example {
         list: "#N/A",

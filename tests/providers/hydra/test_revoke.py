@@ -31,7 +31,7 @@ def test_session(hydra: Hydra, sandbox: Sandbox, token_format: str) -> None:
     config, client = read_guide(hydra, token_format)
     cluster, laptop = Cluster(sandbox, config), hydra.sign_in(client)
     phone = hydra.sign_in(client, laptop.subject)
-    assert cluster.first.revoke("--session", laptop.session_id) == Revocation(0, "partly ended")
+    assert cluster.first.revoke("--session", laptop.session_id) == Revocation(2, "partly ended")
     cluster.wait_for([laptop.token, phone.token], ["401 revoked", "200"])
     assert hydra.refresh(laptop)
     assert [hydra.sign_in_again(login).was_remembered for login in (laptop, phone)] == [False, True]

@@ -78,7 +78,7 @@ def test_session_id_that_starts_with_a_hyphen(cluster: Cluster) -> None:
 def test_deleted_user(realm: Realm, cluster: Cluster) -> None:
     device = sign_in(realm)
     events.admin_deletes_the_user(device)
-    assert cluster.first.revoke("--subject", device.user.id) == Revocation(0, "not found")
+    assert cluster.first.revoke("--subject", device.user.id) == Revocation(2, "not found")
     assert_access(cluster, lost=[device], kept=[])
 
 

@@ -56,7 +56,7 @@ Examples:
   authmesh revoke --subject alice --except-session 08a5019c --why \"signed out elsewhere\"
   authmesh revoke --subject alice --subject bob --why \"left the company\"
   authmesh revoke --subject alice --all-issuers --why \"left the company\"
-  authmesh revoke --subject alice --client shop-app --why \"app removed\"
+  authmesh revoke --subject alice --client shop-app --tokens-only --why \"app removed\"
   authmesh revoke --claim tenant=org_acme --why \"contract ended\"
   authmesh revoke --subject mallory --confirm all-live --deadline 10s
   authmesh revoke --token - --why \"found in a log\" < token.txt
