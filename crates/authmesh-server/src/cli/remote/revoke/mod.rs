@@ -53,7 +53,7 @@ Exit codes:
 
 Examples:
   authmesh revoke --subject alice --why \"password changed\"
-  authmesh revoke --subject alice --except-session 08a5019c --why \"signed out elsewhere\"
+  authmesh revoke --subject alice --except-session 08a5019c --tokens-only --why \"signed out elsewhere\"
   authmesh revoke --subject alice --subject bob --why \"left the company\"
   authmesh revoke --subject alice --all-issuers --why \"left the company\"
   authmesh revoke --subject alice --client shop-app --tokens-only --why \"app removed\"
