@@ -4,6 +4,7 @@ use std::io::Read as _;
 use std::time::{Instant, SystemTime};
 
 use authmesh_core::jose::json;
+use authmesh_core::ports::UpstreamFault;
 use authmesh_core::text;
 use flate2::read::MultiGzDecoder;
 use reqwest::header::{ACCEPT, CACHE_CONTROL, HeaderMap, IF_NONE_MATCH, LOCATION};
@@ -54,6 +55,19 @@ impl Document {
 
     fn has_oauth_errors(self) -> bool {
         !matches!(self, Self::KeySet | Self::Discovery)
+    }
+
+    fn is_about_a_token(self) -> bool {
+        matches!(self, Self::Introspection | Self::SignedIntrospection | Self::UserInfo)
+    }
+
+    /// Tells the node's circuit breaker whom an error status concerns.
+    fn fault_for(self, status: StatusCode) -> UpstreamFault {
+        match status.as_u16() {
+            400 if self.is_about_a_token() => UpstreamFault::TokenSpecific,
+            429 | 502..=504 if self.is_about_a_token() => UpstreamFault::Unavailable,
+            _ => UpstreamFault::INVALID_RESPONSE,
+        }
     }
 
     fn trace_name(self) -> &'static str {
@@ -189,6 +203,7 @@ async fn status_failure(mut response: Response, endpoint: &Endpoint, document: D
     );
 
     let mut failure = Failure::bad_response(status, message);
+    failure.error.fault = document.fault_for(status);
     failure.code = code;
     failure.is_page = headers::content(response.headers()) == Content::Html;
     failure.error.retry_after = headers::retry_delay(status, response.headers(), SystemTime::now());
@@ -258,7 +273,13 @@ async fn read_body(
     let size_failure = |content_length: Option<u64>| match &wrong_content {
         // For the wrong kind of content, the length is not the real problem.
         Some(description) => content_failure(description),
-        None => too_large_failure(status, endpoint, content_length, limit, setting),
+        None => {
+            let mut failure = too_large_failure(status, endpoint, content_length, limit, setting);
+            if document.is_about_a_token() {
+                failure.error.fault = UpstreamFault::TokenSpecific;
+            }
+            failure
+        }
     };
     let content_length = response.content_length();
     if content_length.is_some_and(|bytes| bytes > limit as u64) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::fixture::{NOW, OPENID, assert_error, basic, clock, local};
 use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
-use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
+use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, TokenSpecific, Unavailable, Unreachable};
 use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, HttpClient, HttpClientBuilder, Introspection, PrivateKeyJwt, SigningKey,
@@ -236,6 +236,9 @@ async fn an_invalid_response_is_an_error_and_not_inactive() {
     assert_error(&redirect, Answer, &["redirect", "https://other.example/"]);
     let down = error(|_| status("500 Internal Server Error", "")).await;
     assert_error(&down, Answer, &["500"]);
+    for line in ["502 Bad Gateway", "504 Gateway Timeout"] {
+        assert_error(&error(move |_| status(line, "")).await, Unavailable, &[&line[..3]]);
+    }
 }
 
 #[tokio::test]
@@ -273,12 +276,12 @@ async fn refused_credentials_are_a_configuration_fault() {
     };
     // An invalid request does not concern the credentials.
     let other = bad_request(r#"{"error":"invalid_request"}"#).await;
-    assert_error(&other, Answer, &["invalid_request"]);
+    assert_error(&other, TokenSpecific, &["invalid_request"]);
     // Text that is not an error code of the standards is not repeated.
     let foreign = bad_request(r#"{"error":"the secret is"}"#).await;
-    assert_error(&foreign, Answer, &["400"]);
+    assert_error(&foreign, TokenSpecific, &["400"]);
     let long = bad_request(&"x".repeat(100_000)).await;
-    assert_error(&long, Answer, &["400"]);
+    assert_error(&long, TokenSpecific, &["400"]);
 }
 
 #[tokio::test]
@@ -320,7 +323,7 @@ async fn an_unsupported_auth_method_explains_the_refusal() {
 async fn retry_after_is_passed_on() {
     for line in ["429 Too Many Requests", "503 Service Unavailable"] {
         let error = error(move |_| status(line, "Retry-After: 7\r\n")).await;
-        assert_error(&error, Answer, &[&line[..3]]);
+        assert_error(&error, Unavailable, &[&line[..3]]);
         assert_eq!(error.retry_after, Some(Duration::from_secs(7)));
     }
 }
@@ -330,7 +333,7 @@ async fn an_endless_response_is_abandoned() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = MockProvider::scripted(move |_| Reply::ThenFlood(head.to_owned())).await;
     let error = introspect(&at(&provider, basic(), local())).await.unwrap_err();
-    assert_error(&error, Answer, &["HttpClientBuilder::token_response_limit"]);
+    assert_error(&error, TokenSpecific, &["HttpClientBuilder::token_response_limit"]);
     assert!(matches!(provider.flood().await, Flood::Stopped(_)));
 
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 9999\r\n\r\n";

@@ -4,6 +4,7 @@ mod bound;
 mod budget;
 mod cluster;
 mod credentials;
+mod failing_tokens;
 mod invariants;
 mod issued_at;
 mod lifetimes;

@@ -99,6 +99,12 @@ pub enum UpstreamFault {
     /// Like [`Self::INVALID_RESPONSE`], for a token that the upstream has denied before without saying why. This is
     /// no new sign of an outage, so it does not open the circuit breaker.
     RepeatedDenial,
+    /// Like [`Self::INVALID_RESPONSE`], for a failure that concerns only the token in question: HTTP 400, or an
+    /// oversized response. It does not count toward the circuit breaker.
+    TokenSpecific,
+    /// Like [`Self::INVALID_RESPONSE`], for a response which says that the upstream cannot check tokens now: HTTP 429
+    /// or 502 to 504. Each one counts toward the circuit breaker, as a timeout does.
+    Unavailable,
 }
 
 impl UpstreamFault {
@@ -111,7 +117,7 @@ impl UpstreamFault {
         match self {
             Self::Unreachable => "unreachable",
             Self::Timeout => "timeout",
-            Self::Answer | Self::RepeatedDenial => "answer",
+            Self::Answer | Self::RepeatedDenial | Self::TokenSpecific | Self::Unavailable => "answer",
             Self::Configuration => "configuration",
         }
     }

@@ -43,7 +43,10 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
     if matches!(
         error.fault,
-        UpstreamFault::INVALID_RESPONSE | UpstreamFault::RepeatedDenial
+        UpstreamFault::INVALID_RESPONSE
+            | UpstreamFault::RepeatedDenial
+            | UpstreamFault::TokenSpecific
+            | UpstreamFault::Unavailable
     ) && !is_invalid_response(&error.what)
     {
         error.what = format!("{headline}: {}", error.what);

@@ -244,14 +244,10 @@ impl Upstream {
 
 /// Returns the response's claims, which must be a JSON object of limited size.
 fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
-    let invalid = |what: &str| {
-        UpstreamError::new(
-            UpstreamFault::INVALID_RESPONSE,
-            format!("the response is invalid: {what}"),
-        )
-    };
+    let error = |fault, what: &str| UpstreamError::new(fault, format!("the response is invalid: {what}"));
+    let invalid = |what: &str| error(UpstreamFault::INVALID_RESPONSE, what);
     if token.claims.len() > limits::PROVIDER_RESPONSE {
-        return Err(invalid("it is larger than 64 KiB"));
+        return Err(error(UpstreamFault::TokenSpecific, "it is larger than 64 KiB"));
     }
     parse_object(&token.claims).map_err(|error| invalid(&error.to_string()))?;
     String::from_utf8(token.claims.clone()).map_err(|_| invalid("it is not UTF-8"))
@@ -317,7 +313,7 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
 
     async fn admit(&mut self) -> Result<CallPermit, ProviderError> {
         let node = &self.node;
-        let admission = self.upstream.gate.enter(self.lane, || node.monotonic_now());
+        let admission = self.upstream.gate.enter(self.lane, self.name, || node.monotonic_now());
         // The callers give up after `hard_timeout`.
         let permit = tokio::time::timeout(self.upstream.rules.hard_timeout, admission).await;
         let rejection = match permit.unwrap_or(Err(GateError::Full)) {
@@ -334,6 +330,10 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
                     .set(node.now(), kinds::PROVIDER_CALLS_DROPPED, issuer, Some(cause));
                 ProviderError::could_not_ask(cause)
             }
+            GateError::TokenBacksOff(backoff) => ProviderError::CouldNotAsk {
+                what: backoff.last_error,
+                retry_after: backoff.retry_after,
+            },
             GateError::BreakerOpen { retry_after } => {
                 let last_error = self.upstream.monitor.last_error().unwrap_or_default();
                 ProviderError::CouldNotAsk {

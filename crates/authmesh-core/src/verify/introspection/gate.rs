@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use authmesh_proto::ident::EntryName;
 use authmesh_proto::time::Moment;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::breaker::{Breaker, BreakerConfig};
+use super::breaker::{Breaker, BreakerConfig, Failure};
+use super::failing::{Backoff, FailingTokens};
 use super::rules::UpstreamRules;
 use crate::ports::{UpstreamError, UpstreamFault};
 
@@ -28,6 +30,7 @@ pub(crate) enum LaneKind {
 pub(crate) struct Gate {
     reserved: Arc<Lane>,
     general: Arc<Lane>,
+    failing_tokens: Arc<Mutex<FailingTokens>>,
 }
 
 #[derive(Debug)]
@@ -45,6 +48,8 @@ pub(crate) enum GateError {
     BreakerOpen {
         retry_after: Duration,
     },
+    /// The calls about this token keep failing.
+    TokenBacksOff(Backoff),
 }
 
 /// A permit to send one request. Dropping it without reporting a result means that no request was sent.
@@ -53,6 +58,8 @@ pub(crate) struct CallPermit {
     lane: Arc<Lane>,
     other_lane: Arc<Lane>,
     lane_kind: LaneKind,
+    token: EntryName,
+    failing_tokens: Arc<Mutex<FailingTokens>>,
     /// Whether this is the one test request that an open breaker lets through, and its result is not reported yet.
     is_probe: bool,
     _permit: OwnedSemaphorePermit,
@@ -68,34 +75,49 @@ impl Gate {
         Self {
             reserved: Lane::new(rules.reserved_calls, rules.queue, breaker),
             general: Lane::new(rules.calls, rules.queue, breaker),
+            failing_tokens: Arc::new(Mutex::new(FailingTokens::new(breaker))),
         }
     }
 
     /// Waits for a permit, if there is room in the queue. `now` is called again after the wait.
     ///
     /// Cancel safety: if the future is dropped, no permit is taken.
-    pub(crate) async fn enter(&self, lane_kind: LaneKind, now: impl Fn() -> Moment) -> Result<CallPermit, GateError> {
+    pub(crate) async fn enter(
+        &self,
+        lane_kind: LaneKind,
+        token: EntryName,
+        now: impl Fn() -> Moment,
+    ) -> Result<CallPermit, GateError> {
         let (lane, other_lane) = match lane_kind {
             LaneKind::Reserved => (&self.reserved, &self.general),
             LaneKind::General => (&self.general, &self.reserved),
         };
 
+        let history = self.failing_tokens.lock().check(&token, now());
+        let has_token_failed = history.map_err(GateError::TokenBacksOff)?;
+        let breaker_open = |retry_after| GateError::BreakerOpen { retry_after };
+
         let permit = match self.try_take_slot(lane_kind) {
             Some(permit) => permit,
             None => {
                 // If the breaker is open, there is no use in waiting.
-                lane.check_breaker(now())?;
+                lane.breaker
+                    .lock()
+                    .check(now(), has_token_failed)
+                    .map_err(breaker_open)?;
                 let _waiting = lane.join_queue()?;
                 self.take_slot(lane_kind).await?
             }
         };
 
-        let admission = lane.breaker.lock().enter(now());
-        let is_probe = admission.map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
+        let admission = lane.breaker.lock().enter(now(), has_token_failed);
+        let is_probe = admission.map_err(breaker_open)?;
         Ok(CallPermit {
             lane: Arc::clone(lane),
             other_lane: Arc::clone(other_lane),
             lane_kind,
+            token,
+            failing_tokens: Arc::clone(&self.failing_tokens),
             is_probe,
             _permit: permit,
         })
@@ -129,6 +151,7 @@ impl Gate {
     pub(crate) fn close_breakers(&self) {
         self.reserved.breaker.lock().succeeded();
         self.general.breaker.lock().succeeded();
+        self.failing_tokens.lock().clear();
     }
 
     pub(crate) fn is_reserved_breaker_open(&self) -> bool {
@@ -144,22 +167,6 @@ impl Lane {
             max_waiting,
             breaker: Mutex::new(Breaker::new(breaker)),
         })
-    }
-
-    fn record_failure(&self, error: &UpstreamError, now: Moment, jitter: u32, is_probe: bool) {
-        self.breaker.lock().failed(now, error.retry_after, jitter, is_probe);
-    }
-
-    /// Fails if the breaker would reject a request now. Does not use up an open breaker's probe.
-    fn check_breaker(&self, now: Moment) -> Result<(), GateError> {
-        let mut breaker = self.breaker.lock();
-        let is_probe = breaker
-            .enter(now)
-            .map_err(|retry_after| GateError::BreakerOpen { retry_after })?;
-        if is_probe {
-            breaker.abandon_probe();
-        }
-        Ok(())
     }
 
     fn join_queue(self: &Arc<Self>) -> Result<QueueSlot, GateError> {
@@ -186,21 +193,47 @@ impl CallPermit {
         self.is_probe = false;
         self.lane.breaker.lock().succeeded();
         self.other_lane.breaker.lock().succeeded();
+        self.failing_tokens.lock().remove(&self.token);
     }
 
     /// Records a failed request.
     pub(crate) fn failed(mut self, error: &UpstreamError, now: Moment, jitter: u32) {
-        let is_probe = std::mem::take(&mut self.is_probe);
-        if error.fault == UpstreamFault::RepeatedDenial && !is_probe {
-            return;
-        }
+        let is_repeat = match error.fault {
+            UpstreamFault::Unreachable | UpstreamFault::Timeout | UpstreamFault::Unavailable => false,
+            _ if error.retry_after.is_some() => false,
+            UpstreamFault::RepeatedDenial if !self.is_probe => return,
+            UpstreamFault::TokenSpecific => {
+                // If this was the probe, dropping the permit lets the next request be one.
+                self.record_failing_token(error, now, jitter);
+                return;
+            }
+            _ => self.record_failing_token(error, now, jitter),
+        };
 
-        self.lane.record_failure(error, now, jitter, is_probe);
+        let failure = Failure {
+            is_repeat,
+            retry_after: error.retry_after,
+            jitter,
+        };
+        let is_probe = std::mem::take(&mut self.is_probe);
+        self.lane.breaker.lock().failed(now, failure, is_probe);
         if self.lane_kind == LaneKind::Reserved {
             // A made-up token never gets into this lane, so it cannot be the cause. The failure counts for both lanes.
             let is_its_probe = false;
-            self.other_lane.record_failure(error, now, jitter, is_its_probe);
+            self.other_lane.breaker.lock().failed(now, failure, is_its_probe);
         }
+    }
+
+    /// Returns whether the token has failed before.
+    fn record_failing_token(&self, error: &UpstreamError, now: Moment, jitter: u32) -> bool {
+        // A backoff that grew during an outage would hold the token back after the recovery.
+        let is_outage = error.fault != UpstreamFault::TokenSpecific && self.lane.breaker.lock().is_open();
+        let mut failing_tokens = self.failing_tokens.lock();
+        let has_failed = failing_tokens.add(self.token, now, &error.what);
+        if !is_outage {
+            failing_tokens.back_off(&self.token, now, jitter);
+        }
+        has_failed
     }
 }
 

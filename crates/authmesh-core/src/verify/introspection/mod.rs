@@ -13,6 +13,7 @@ mod breaker;
 mod call;
 mod catch_up;
 mod diagnosis;
+mod failing;
 mod gate;
 mod inactive;
 mod monitor;

@@ -41,7 +41,8 @@ pub struct UpstreamRules {
     /// Further concurrent calls, reserved for tokens that this node has seen active. These tokens can use `calls` too.
     /// Default: 16.
     pub reserved_calls: usize,
-    /// Failures in a row that open the circuit breaker. Default: 5.
+    /// Failures in a row that open the circuit breaker. An error that a token may have caused counts at most once for
+    /// that token, which backs off alone after this many failures. Default: 5.
     pub failures: u32,
     /// The shortest wait before an open circuit breaker lets a test call through. Default: 500 ms.
     pub backoff_floor: Duration,
