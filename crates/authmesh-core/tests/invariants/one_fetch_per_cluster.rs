@@ -333,3 +333,20 @@ async fn an_operator_does_not_wait_for_the_back_off() {
     fetch(&b).await.unwrap();
     assert!(before.elapsed() < Duration::from_secs(10), "{:?}", before.elapsed());
 }
+
+#[tokio::test(start_paused = true)]
+async fn unknown_kids_that_exhaust_the_rate_limit_are_no_failing_refresh() {
+    let testbed = Testbed::new();
+    let meshes = nodes(&testbed, 3).await;
+    verify_concurrently(&refs(&meshes), &testbed.issuer.token("alice")).await;
+
+    for (number, mesh) in meshes.iter().cycle().take(40).enumerate() {
+        let forged = testbed.issuer.mint().header("kid", format!("forged-{number}")).sign();
+        assert!(is_of_unknown_key(mesh, &forged).await);
+        pass(Duration::from_secs(1)).await;
+        let health = mesh.health();
+        assert!(health.problems.is_empty(), "{:?}", health.problems);
+        assert_eq!(health.issuers[0].last_error(), None);
+    }
+    assert!(meshes.iter().any(|mesh| mesh.stats().counts.key_trips_refused > 0));
+}

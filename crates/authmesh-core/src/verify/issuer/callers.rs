@@ -112,8 +112,8 @@ impl Issuer {
     ) -> Result<CompletedRefresh, VerifyError> {
         if !self.has_source() {
             return Ok(CompletedRefresh {
-                number: 0,
                 proves_absence: true,
+                ..CompletedRefresh::default()
             });
         }
 
@@ -143,14 +143,14 @@ impl Issuer {
         let Ok(Ok(completed)) = result.map(|completed| completed.map(|completed| *completed)) else {
             return Err(self.unavailable_error(node, Duration::ZERO));
         };
-        if self.last_error.lock().is_some() {
+        if completed.is_rate_limited || self.last_error.lock().is_some() {
             return Err(self.unavailable_error(node, Duration::ZERO));
         }
 
         let began_after_arrival = wait.end(completed.number);
         Ok(CompletedRefresh {
-            number: completed.number,
             proves_absence: completed.proves_absence && began_after_arrival,
+            ..completed
         })
     }
 

@@ -103,6 +103,8 @@ pub(crate) struct CompletedRefresh {
     number: u64,
     /// Whether the JWKS was fetched after the refresh began. If it then lacks a key, the issuer does not have that key.
     proves_absence: bool,
+    /// Whether the rate limit for unknown keys has prevented the fetch.
+    is_rate_limited: bool,
 }
 
 impl Issuer {
@@ -221,7 +223,11 @@ impl Issuer {
         error: Option<UpstreamError>,
     ) -> Moment {
         let jitter = u32::from_ne_bytes(node.random());
-        *self.last_error.lock() = error;
+        // Anyone can exhaust the rate limit with forged tokens, so it shows neither a failure nor a recovery.
+        let is_rate_limited = matches!(end, RefreshOutcome::Skipped { by_budget: true, .. });
+        if !is_rate_limited {
+            *self.last_error.lock() = error;
+        }
         let retry_at = {
             let mut machine = self.machine.lock();
             machine.record_outcome(node.monotonic_now(), end, jitter);
@@ -236,6 +242,7 @@ impl Issuer {
         self.completed.send_replace(CompletedRefresh {
             number: refresh.number,
             proves_absence,
+            is_rate_limited,
         });
         self.schedule_changed.notify_one();
         retry_at

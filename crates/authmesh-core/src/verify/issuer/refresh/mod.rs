@@ -423,14 +423,10 @@ impl Refresh {
             RefreshOutcome::Failed { .. } => (outcome, self.error.take()),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
                 self.node.counters.key_trips_refused.add();
-                let what = if by_budget {
-                    "the cluster's rate limit for JWKS fetches for unknown keys is reached"
-                } else {
-                    "another node has just failed to fetch a usable JWKS from the issuer; see that node's log"
-                };
+                let what = "another node has just failed to fetch a usable JWKS from the issuer; see that node's log";
                 let mut error = UpstreamError::new(UpstreamFault::Unreachable, what);
                 error.retry_after = Some(retry_after);
-                (outcome, Some(error))
+                (outcome, (!by_budget).then_some(error))
             }
         };
 
