@@ -7,14 +7,30 @@ use super::pair::{Transport, pair};
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn the_pause_follows_the_round_trip_within_bounds() {
+async fn the_pause_follows_the_queue_of_redis_and_hardly_its_distance() {
     let (_testbed, [a, _b]) = pair(Transport::Redis).await;
-    for (round_trip, pause) in [(0, 1), (80, 10), (1000, 25), (0, 1)] {
-        let distance = a.wire.faults().on(Op::Commit).delay(round_trip * MS);
+    let pause = async || timed(await_spare_time(&a.mesh)).await.1;
+    let pause_after = async |round_trip: u32| {
+        let delay = a.wire.faults().on(Op::Commit).delay(round_trip * MS);
         assert!(a.cache.remove(KEY).await.unwrap());
-        assert_eq!(timed(await_spare_time(&a.mesh)).await.1, pause * MS);
-        distance.lift();
+        delay.lift();
+        pause().await
+    };
+    for (round_trip, expected) in [(128, 2), (900, 4), (0, 1)] {
+        assert_eq!(pause_after(round_trip).await, expected * MS, "idle, {round_trip} ms");
     }
+
+    for key in 0..400 {
+        assert!(a.cache.remove(key.to_string()).await.unwrap());
+    }
+    for (round_trip, expected) in [(80, 10), (0, 1), (400, 25)] {
+        assert_eq!(pause_after(round_trip).await, expected * MS, "loaded, {round_trip} ms");
+    }
+
+    pass(300 * MS).await;
+    assert_eq!(pause().await, MS, "an old response shows no queue");
+    pass(2 * SECOND).await;
+    assert_eq!(pause_after(128).await, 2 * MS, "the load is forgotten");
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,6 +17,10 @@ use crate::cluster::l1::{Digester, Pool, Store};
 use crate::cluster::node::{Extension, Node};
 use crate::ports::{Entropy, GossipRequest};
 
+/// The cache API's callers can name any number of namespaces. Further ones work too, but the node neither remembers
+/// their settings nor preloads them.
+pub(super) const MAX_TRACKED_NAMESPACES: usize = 1024;
+
 #[derive(Debug)]
 pub(crate) struct Caches {
     /// The L1 entries of all namespaces.

@@ -40,7 +40,7 @@ pub async fn insert_with_outcome<V: Serialize + Send + Sync + 'static>(
 ) -> Result<InsertOutcome, CacheError<()>> {
     let shared = &cache.shared;
     let value = shared.prepare(value).map_err(CacheError::Encode)?;
-    shared.counters.writes.add();
+    shared.count_write();
     let outcome = shared.insert(shared.name(key), &value).await;
     outcome.map_err(CacheError::Statement)
 }

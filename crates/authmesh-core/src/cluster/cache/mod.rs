@@ -47,6 +47,7 @@ use crate::cluster::l1::{KeyDigester, RowState};
 use crate::cluster::node::{Coherence, History, Node, WhenBlind};
 
 pub(crate) use caches::Caches;
+use caches::MAX_TRACKED_NAMESPACES;
 use entry::Aging;
 pub(crate) use entry::Entry;
 pub use insert::{InsertOutcome, insert_with_outcome};
@@ -183,6 +184,7 @@ impl<V> fmt::Debug for Cache<V> {
 /// Counts a write that the server has refused.
 pub fn count_refusal<V>(cache: &Cache<V>) {
     cache.shared.counters.refusals.add();
+    cache.shared.node.pace.record_overload();
 }
 
 /// A value of any namespace. L1 holds values of many types.
@@ -221,15 +223,19 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         namespace.check()?;
 
         let mut declared = caches.declared.lock();
-        let declaration = declared
-            .entry(namespace.name.clone())
-            .or_insert_with(|| (namespace.clone(), TypeId::of::<V>()));
-        if *declaration != (namespace.clone(), TypeId::of::<V>()) {
+        let declaration = (namespace.clone(), TypeId::of::<V>());
+        if declared
+            .get(&namespace.name)
+            .is_some_and(|earlier| *earlier != declaration)
+        {
             let problem = format!(
                 "{} is already declared with other settings or another type",
                 namespace.name
             );
             return Err(BuildError::new("namespace", problem));
+        }
+        if declared.len() < MAX_TRACKED_NAMESPACES {
+            declared.insert(namespace.name.clone(), declaration);
         }
         let namespace_tag = node.codec.namer.scope(ScopeKind::Tag, &namespace.name, b"");
         Ok(Self::internal(node, caches, namespace, namespace_tag))
@@ -393,7 +399,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     ) -> Result<bool, CacheError<()>> {
         let name = self.shared.name(key.as_ref());
         let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        self.shared.counters.writes.add();
+        self.shared.count_write();
         let is_stored = self.shared.store_if_absent(&name, &prepared).await?;
         if is_stored {
             // Otherwise this node would keep serving a stale value, or one that only its L1 has.
@@ -447,7 +453,7 @@ impl CacheState {
         Self {
             counters: match namespace.reserved() {
                 Some(_) => Arc::clone(&namespaces.internal),
-                None => namespaces.counters_for(&namespace.name),
+                None => namespaces.counters_for(&namespace.label()),
             },
             digester: caches.digester.for_namespace(namespace.name.as_bytes()),
             node: Arc::clone(node),
@@ -477,8 +483,13 @@ impl CacheState {
         tag_revocation(node, if has_room { tag } else { self.namespace_tag })
     }
 
-    async fn invalidate(&self, invalidation: StatementBody) -> Result<bool, RevokeError> {
+    fn count_write(&self) {
         self.counters.writes.add();
+        self.node.pace.record_write();
+    }
+
+    async fn invalidate(&self, invalidation: StatementBody) -> Result<bool, RevokeError> {
+        self.count_write();
         self.node.invalidate_and_wait(invalidation).await
     }
 

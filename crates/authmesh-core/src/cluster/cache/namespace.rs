@@ -53,6 +53,19 @@ impl Namespace {
             .find(|prefix| self.name.starts_with(prefix))
     }
 
+    /// The name in metrics and statistics, with control characters escaped.
+    pub(super) fn label(&self) -> String {
+        let mut label = String::with_capacity(self.name.len());
+        for character in self.name.chars() {
+            if character.is_control() {
+                label.extend(character.escape_default());
+            } else {
+                label.push(character);
+            }
+        }
+        label
+    }
+
     /// Declares that the values are provider responses, which are refreshed before they expire. Nodes may then hold
     /// different valid values, so the background check that compares the caches of nodes skips them. Unlike other
     /// values, they stay in L1 if Redis loses writes.

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
+use super::caches::MAX_TRACKED_NAMESPACES;
 use super::{Cache, Caches};
 use crate::cluster::node::Node;
 use crate::ports::{GossipPeer, GossipRequest};
@@ -51,10 +52,10 @@ impl WarmupState {
         }
     }
 
-    /// Returns `false` if warming is disabled, or has already started for the namespace.
+    /// Returns `false` if warming is disabled, or has already started for this namespace or for too many.
     fn start_warming(&self, namespace_tag: ScopeId) -> bool {
         let mut namespaces = self.namespaces.lock();
-        self.max_names > 0 && namespaces.insert(namespace_tag)
+        self.max_names > 0 && namespaces.len() < MAX_TRACKED_NAMESPACES && namespaces.insert(namespace_tag)
     }
 }
 

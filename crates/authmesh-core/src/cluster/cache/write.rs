@@ -250,7 +250,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             rules,
             guard: node.begin_writing().map_err(|_| WriteError::ShutDown)?,
         };
-        self.shared.counters.writes.add();
+        self.shared.count_write();
 
         // `write` stays on the caller's runtime, which drives its connections.
         let run = writer.run(write, Handle::current());

@@ -105,7 +105,7 @@ pub(crate) struct Node {
     pub(crate) statements: statements::Statements,
     commit_outages: commit_waits::CommitOutages,
     l2_outages: l2_outages::L2Outages,
-    pace: pace::Pace,
+    pub(crate) pace: pace::Pace,
     extensions: Vec<Arc<dyn Extension>>,
     pub(crate) counters: Counters,
     /// The statistics that the node publishes for operators, such as request rates.

@@ -61,7 +61,7 @@ pub(crate) struct Inner {
     pub(crate) files: WatchedFiles,
 }
 
-/// Pauses for a part of a round trip to Redis, and then waits until the node has handled every event that is ready.
+/// Pauses, for longer if calls queue up at Redis, and then waits until the node has handled every event that is ready.
 /// Returns how long that took after the pause.
 pub async fn await_spare_time(mesh: &AuthMesh) -> Duration {
     mesh.0.shared.node.await_spare_time().await

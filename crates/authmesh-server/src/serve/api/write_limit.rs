@@ -20,8 +20,6 @@ pub(crate) const MAX_SLOTS: usize = 8;
 const MAX_LAG: Duration = Duration::from_millis(20);
 /// A refusal should come within 2 s, also if the connection has waited first and the node is short of CPU.
 pub(crate) const MAX_WAIT: Duration = Duration::from_millis(800);
-/// A burst of this size always finds room.
-const MIN_QUEUE_LENGTH: usize = 512;
 /// Bounds the memory of waiting requests.
 const MAX_QUEUE_LENGTH: usize = 4096;
 /// Applies from the moment at which the queue is full until it is empty. A long queue only costs time in an overload.
@@ -67,7 +65,7 @@ impl WriteLimit {
     pub(crate) fn new(mesh: AuthMesh, connections: usize) -> Arc<Self> {
         Arc::new(Self {
             mesh,
-            queue_length: (connections / 2).clamp(MIN_QUEUE_LENGTH, MAX_QUEUE_LENGTH),
+            queue_length: (connections / 2).clamp(1, MAX_QUEUE_LENGTH),
             free_slots: Semaphore::new(MAX_SLOTS),
             state: Mutex::new(State {
                 round: 0,
@@ -103,7 +101,7 @@ impl WriteLimit {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.state.lock().is_full()
+        self.state.lock().is_full(self.queue_length)
     }
 
     pub(crate) async fn pace_refusal(&self) {
@@ -115,7 +113,7 @@ impl WriteLimit {
 
     fn begin_waiting(self: &Arc<Self>) -> Option<Waiting<'_>> {
         let mut state = self.state.lock();
-        if state.is_full() {
+        if state.is_full(self.queue_length) {
             return None;
         }
 
@@ -146,8 +144,8 @@ impl WriteLimit {
 }
 
 impl State {
-    const fn is_full(&self) -> bool {
-        self.is_overloaded && self.waiting_writes >= OVERLOAD_QUEUE_LENGTH
+    fn is_full(&self, queue_length: usize) -> bool {
+        self.is_overloaded && self.waiting_writes >= OVERLOAD_QUEUE_LENGTH.min(queue_length)
     }
 
     const fn take_prompt_refusal(&mut self) -> bool {

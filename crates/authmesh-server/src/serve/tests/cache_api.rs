@@ -98,6 +98,35 @@ async fn invalid_requests_change_nothing() {
 }
 
 #[tokio::test]
+async fn reads_of_many_namespaces_block_no_other_namespace() {
+    let (_setup, client) = client().await;
+    for tenant in 0..1100 {
+        let path = format!("tenant-{tenant}/settings");
+        assert_eq!(client.send("GET", &path, &[], "").await.0, 404);
+    }
+    for invalidation in ["profiles/alice", "profiles?tag=acme", "profiles"] {
+        assert_eq!(client.send("PUT", "profiles/alice?tag=acme", &[], "1").await.0, 204);
+        assert_eq!(client.send("GET", "profiles/alice", &[], "").await.0, 200);
+        assert_eq!(client.send("DELETE", invalidation, &[], "").await.0, 200);
+        assert_eq!(client.send("GET", "profiles/alice", &[], "").await.0, 404);
+    }
+}
+
+#[tokio::test]
+async fn control_characters_of_a_namespace_are_escaped_in_its_label() {
+    let (setup, client) = client().await;
+    assert_eq!(client.send("PUT", "%C3%BC%00%0A%1B/a", &[], "1").await.0, 204);
+    let labels: Vec<_> = setup
+        .mesh
+        .stats()
+        .namespaces
+        .into_iter()
+        .map(|stats| stats.name)
+        .collect();
+    assert_eq!(labels, ["\u{fc}\\u{0}\\n\\u{1b}"]);
+}
+
+#[tokio::test]
 async fn a_parameter_that_does_not_apply_is_rejected() {
     let (_setup, client) = client().await;
     assert_eq!(client.send("PUT", "p/a", &[], "1").await.0, 204);

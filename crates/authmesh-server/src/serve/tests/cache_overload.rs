@@ -141,6 +141,10 @@ impl Writer {
     }
 
     async fn begin_slow_puts(&self, keys: usize) -> JoinSet<Outcome> {
+        // A delay that begins under load counts as a queue, and not as the distance of Redis.
+        for _ in 0..200 {
+            self.put(0).await;
+        }
         self.wire.faults().when(is_request).delay(184 * MS);
         self.put(0).await;
         let mut puts = JoinSet::new();
@@ -368,12 +372,37 @@ async fn reads_counters_and_the_sdk_do_not_wait() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_at_an_idle_node_waits() {
-    for distance in [MS, 50 * MS] {
+    for distance in [MS, 50 * MS, 150 * MS] {
         let writer = Writer::start().await;
         writer.wire.faults().when(is_request).delay(distance);
+        writer.put(0).await;
         let outcomes = writer.put_all(500, 500, Duration::ZERO).await;
         assert_eq!(count(&outcomes, &Outcome::Done), 500, "{distance:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_passes_if_redis_is_slow_and_then_hangs() {
+    let writer = Writer::start().await;
+    let slowness = writer.wire.faults().when(is_request).delay(200 * MS);
+    writer.put(0).await;
+    slowness.lift();
+    writer.wire.faults().when(is_request).hang();
+    let outcomes = writer.put_all(500, 500, Duration::ZERO).await;
+    assert_eq!(count(&outcomes, &Outcome::Busy), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redis_that_moves_away_under_ordinary_traffic_takes_a_high_rate() {
+    let writer = Writer::start().await;
+    writer.put_all(50, 1, 6 * MS).await;
+    writer.wire.faults().when(is_request).delay(150 * MS);
+    let flood = async {
+        sleep(SECOND / 2).await;
+        writer.put_all(1500, 1, MS).await
+    };
+    let (_, outcomes) = tokio::join!(writer.put_all(100, 1, 6 * MS), flood);
+    assert_eq!(count(&outcomes, &Outcome::Busy), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -427,7 +456,7 @@ async fn a_hanging_shard_fails_no_write_to_the_others() {
 
 #[tokio::test(start_paused = true)]
 async fn the_length_of_the_queue_follows_the_connections() {
-    for (connections, queue_length) in [(64, 512), (1250, 625), (10_000, 4096)] {
+    for (connections, queue_length) in [(1, 1), (64, 32), (256, 128), (1250, 625), (10_000, 4096)] {
         let limit = WriteLimit::new(Writer::start().await.mesh, connections);
         let _slots = take_all_slots(&limit).await;
         assert_eq!(queue_until_refused(&limit).len(), queue_length);
