@@ -153,6 +153,7 @@ pub mod internal {
     pub use crate::cluster::cache::{InsertOutcome, count_refusal, insert_with_outcome};
     pub use crate::mesh::builder::implicit_snapshot::{with_former_snapshot, with_implicit_snapshot};
     pub use crate::mesh::handle::await_spare_time;
+    pub use crate::verify::claims::check_unsigned_payload;
 }
 
 mod former_names;

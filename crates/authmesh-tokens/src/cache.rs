@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::error::Error;
-use crate::new::{DAY, HOUR};
+use crate::new::{DAY, HOUR, reject_nul};
 use crate::record::{API_KEY, CODE, LINK, Record, SESSION, SIGNING_KEY, Secret};
 use crate::store::{Row, Store, StoreError};
 use crate::value::{TokenId, constant_time_eq};
@@ -120,6 +120,7 @@ impl RecordCache {
 
     /// The newest records of an owner, at most `MAX_ROWS`. Omits signing keys, which are stored in the same table.
     pub(crate) async fn by_owner(&self, owner: &str) -> Result<Arc<Vec<CachedRecord>>, Error> {
+        reject_nul("an owner", owner)?;
         let store = Arc::clone(&self.store);
         let owner_id = owner.to_owned();
 

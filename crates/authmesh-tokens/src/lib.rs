@@ -89,6 +89,12 @@ pub use uses::{KeyUse, KeyUses};
 pub use value::{MAX_PREFIX_BYTES, is_valid_prefix};
 pub use value::{ParseTokenIdError, TokenId, Value};
 
+/// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::tokens::import_keys;
+}
+
 /// The former names. Hidden, but stable.
 #[doc(hidden)]
 pub use self::{

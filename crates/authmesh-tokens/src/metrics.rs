@@ -178,6 +178,10 @@ impl Store for TimedStore {
         self.timed("insert", self.inner.insert(row))
     }
 
+    fn insert_each<'a>(&'a self, rows: &'a [Row]) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        self.timed("insert", self.inner.insert_each(rows))
+    }
+
     fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>> {
         self.timed("get", self.inner.get(id))
     }

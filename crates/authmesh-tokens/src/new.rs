@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use authmesh_core::jose::json::deserialize;
+use authmesh_core::jose::json::{self, JsonError, MAX_DEPTH};
 use authmesh_proto::time::Unix;
 use serde_json::Value as Json;
 
@@ -108,7 +108,8 @@ impl NewToken {
         self
     }
 
-    /// Your own data, at most 4 KiB of JSON, such as the address that a link confirms. Default: none.
+    /// Your own data, such as the address that a link confirms: at most 4 KiB of JSON, nested at most 31 levels deep.
+    /// Default: none.
     pub fn data(mut self, data: impl Into<Json>) -> Self {
         self.row_data.data = data.into();
         self
@@ -158,15 +159,8 @@ impl NewToken {
             return reject(format!("a label may have at most {MAX_LABEL_BYTES} bytes"));
         }
 
+        check_data(&self.row_data.data)?;
         let data = serde_json::to_string(&self.row_data).map_err(|error| Error::Invalid(error.to_string()))?;
-        // Every later read parses the stored text.
-        deserialize::<serde::de::IgnoredAny>(data.as_bytes()).map_err(|error| Error::Invalid(error.to_string()))?;
-        // This limit covers only the caller's data. The scopes and the label were checked above.
-        if self.row_data.data.to_string().len() > MAX_DATA_BYTES {
-            return reject(format!(
-                "the data of a token may have at most {MAX_DATA_BYTES} bytes of JSON"
-            ));
-        }
 
         let max = match self.token_type {
             TokenType::ApiKey => None,
@@ -220,6 +214,31 @@ pub(crate) fn check_owner(owner: &str) -> Result<(), Error> {
         return Err(Error::Invalid(problem));
     }
     Ok(())
+}
+
+/// For a string that is only looked up. PostgreSQL rejects a query with a NUL, which would look like its own failure.
+pub(crate) fn reject_nul(what: &str, text: &str) -> Result<(), Error> {
+    if text.contains('\0') {
+        return Err(Error::Invalid(format!("{what} must have no NUL")));
+    }
+    Ok(())
+}
+
+fn check_data(data: &Json) -> Result<(), Error> {
+    let data = data.to_string();
+    if data.len() > MAX_DATA_BYTES {
+        let problem = format!("the data of a token may have at most {MAX_DATA_BYTES} bytes of JSON");
+        return Err(Error::Invalid(problem));
+    }
+    // The verifier parses the data as one of an API key's claims, which adds a level.
+    match json::parse(format!("[{data}]").as_bytes()) {
+        Ok(_) => Ok(()),
+        Err(JsonError::TooDeep { .. }) => Err(Error::Invalid(format!(
+            "the data of a token may be nested at most {} levels deep",
+            MAX_DEPTH - 1
+        ))),
+        Err(error) => Err(Error::Invalid(format!("the data of a token is invalid: {error}"))),
+    }
 }
 
 /// Checks the number of scopes, and their syntax (RFC 6749 section 3.3).

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use authmesh_core::internal::check_unsigned_payload;
 use authmesh_proto::time::Unix;
 use serde_json::{Map, Value as Json, json};
 
@@ -67,7 +68,8 @@ impl Claims {
         self
     }
 
-    /// The client that asked for the token (`client_id`), which RFC 9068 requires. Default: the issuer.
+    /// The client that asked for the token (`client_id`), which RFC 9068 requires. At most 1,024 bytes. Default: the
+    /// issuer.
     pub fn client(mut self, id: impl Into<String>) -> Self {
         self.client = Some(id.into());
         self
@@ -110,11 +112,18 @@ impl Claims {
         self.issued_at
     }
 
-    /// Checks the claims, as [`Tokens::sign`](crate::Tokens::sign) does, without signing.
+    /// Checks the claims, as [`Tokens::sign`](crate::Tokens::sign) does, without signing. Only that call knows whether
+    /// the whole token is too large.
     ///
     /// # Errors
     /// [`Error::Invalid`] names what is wrong.
     pub fn check(&self) -> Result<(), Error> {
+        self.check_limits()?;
+        // The caller chooses neither the issuer nor the times, so these are placeholders.
+        self.verifiable_payload("issuer", 0, 1).map(drop)
+    }
+
+    fn check_limits(&self) -> Result<(), Error> {
         // The subject has the same limits as the owner of a token record.
         check_owner(&self.subject)?;
         check_scopes(&self.scopes)?;
@@ -139,13 +148,18 @@ impl Claims {
         Ok(())
     }
 
-    pub(super) fn to_json(&self, issuer: &str, now: Unix) -> Result<Json, Error> {
-        self.check()?;
+    pub(super) fn to_payload(&self, issuer: &str, now: Unix) -> Result<String, Error> {
+        self.check_limits()?;
         let issued_at = self.issued_at.unwrap_or(now);
         let expires_at = (issued_at + self.lifetime.as_secs()).min(self.parent_expires_at);
         if expires_at <= issued_at {
             return Err(Error::Refused(Refusal::Expired));
         }
+        self.verifiable_payload(issuer, issued_at, expires_at)
+    }
+
+    /// Builds the payload, and runs the verifier's own checks on it, so that the two cannot disagree.
+    fn verifiable_payload(&self, issuer: &str, issued_at: Unix, expires_at: Unix) -> Result<String, Error> {
         // A `TokenId` consists of the token's expiry and random bytes.
         let id = TokenId::new(Some(expires_at), random()?);
         let mut claims = self.constant_claims(issuer);
@@ -154,7 +168,10 @@ impl Claims {
             ("exp".to_owned(), expires_at.into()),
             ("jti".to_owned(), json!(id)),
         ]);
-        Ok(claims.into())
+        let payload = Json::from(claims).to_string();
+        check_unsigned_payload(payload.as_bytes(), issued_at)
+            .map_err(|error| Error::Invalid(format!("nodes would reject a token with these claims: {error}")))?;
+        Ok(payload)
     }
 
     /// The claims that stay the same from one token to the next.

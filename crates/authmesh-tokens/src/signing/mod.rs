@@ -170,8 +170,8 @@ impl SigningKeys {
         };
         let cached = self.cached().ok_or_else(no_signer)?;
         let (kid, pair) = cached.signer.as_ref().ok_or_else(no_signer)?;
-        let claims = claims.to_json(&self.issuer, self.clock.now().wall)?;
-        Ok(pair.access_token(kid, claims.to_string().as_bytes())?)
+        let payload = claims.to_payload(&self.issuer, self.clock.now().wall)?;
+        Ok(pair.access_token(kid, payload.as_bytes())?)
     }
 
     async fn read_keys(&self) -> Result<Vec<Key>, Error> {

@@ -48,6 +48,7 @@ fn check(is_true: bool, rule: &str) -> Result<(), ConformanceError> {
 /// The first rule that does not hold.
 pub async fn suite(store: Arc<dyn Store>) -> Result<(), ConformanceError> {
     rows_are_kept_as_they_are(&*store).await?;
+    several_rows_are_inserted_together(&*store).await?;
     lists_are_ordered(&*store).await?;
     several_ids_and_owners_are_read_together(&*store).await?;
     pages_follow_each_other(&*store).await?;
@@ -118,6 +119,35 @@ async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), ConformanceE
     store.insert(&max).await?;
     check(store.get(max.id).await? == Some(max), "the largest values are kept")?;
     delete_owner(store, &first.owner).await
+}
+
+async fn several_rows_are_inserted_together(store: &dyn Store) -> Result<(), ConformanceError> {
+    let existing = new_row("insert each")?;
+    store.insert(&existing).await?;
+    let duplicate = Row {
+        data: "{}".into(),
+        ..existing.clone()
+    };
+    let live = with_new_id(&existing)?;
+    let ended = Row {
+        version: 2,
+        used_at: NOW + 1,
+        ended_at: Some(NOW + 2),
+        ..with_new_id(&existing)?
+    };
+
+    let new_ids = store.insert_each(&[live.clone(), duplicate, ended.clone()]).await?;
+    check(
+        new_ids == [live.id, ended.id] || new_ids == [ended.id, live.id],
+        "insert_each returns the IDs of the new rows",
+    )?;
+    for row in [&existing, &live, &ended] {
+        let stored = store.get(row.id).await?;
+        check(stored.as_ref() == Some(row), "insert_each adds rows, and changes none")?;
+    }
+    let new_ids = store.insert_each(&[]).await?;
+    check(new_ids.is_empty(), "insert_each accepts an empty list")?;
+    delete_owner(store, &existing.owner).await
 }
 
 async fn several_ids_and_owners_are_read_together(store: &dyn Store) -> Result<(), ConformanceError> {

@@ -12,6 +12,8 @@ mod outage;
 #[cfg(feature = "sql")]
 mod pool;
 #[cfg(feature = "sql")]
+mod pooler;
+#[cfg(feature = "sql")]
 mod postgres;
 #[cfg(feature = "sql")]
 mod privileges;
@@ -111,6 +113,25 @@ pub enum Sweep<'a> {
 pub trait Store: fmt::Debug + Send + Sync {
     /// Inserts a row. Returns `false`, and changes nothing, if a row with this ID exists.
     fn insert<'a>(&'a self, row: &'a Row) -> BoxFuture<'a, Result<bool, StoreError>>;
+
+    /// Inserts each of these rows unless a row with its ID exists, and returns the IDs of the inserted rows. Gets at
+    /// most 1,000 rows. No ID is given twice.
+    ///
+    /// The default calls [`Store::insert`] for each row. With one query instead, an import is much faster.
+    fn insert_each<'a>(&'a self, rows: &'a [Row]) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        Box::pin(async move {
+            let mut new_ids = Vec::new();
+            for row in rows {
+                match self.insert(row).await {
+                    Ok(is_new) => new_ids.extend(is_new.then_some(row.id)),
+                    // `Refused` would say that nothing has changed.
+                    Err(StoreError::Refused(why)) if !new_ids.is_empty() => return Err(StoreError::Unavailable(why)),
+                    Err(error) => return Err(error),
+                }
+            }
+            Ok(new_ids)
+        })
+    }
 
     /// Reads a row.
     fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>>;

@@ -21,6 +21,7 @@ use zeroize::Zeroizing;
 
 use super::outage::Outage;
 use super::pool::ConnectionPool;
+use super::pooler::{refuses_login, refuses_transactions};
 use super::postgres::{Begin, detect_standby, in_own_transaction, is_from_standby};
 use super::probe::{Probe as _, probe_row};
 use super::server::{Password, Server};
@@ -433,6 +434,10 @@ impl Store for SqlStore {
         run_statement!(self, insert(row), |is_new: &bool| *is_new)
     }
 
+    fn insert_each<'a>(&'a self, rows: &'a [Row]) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        run_statement!(self, insert_each(rows), |new_ids: &Vec<_>| !new_ids.is_empty())
+    }
+
     fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>> {
         run_statement!(self, get(id))
     }
@@ -507,7 +512,8 @@ pub(super) fn is_broken(error: &sqlx::Error) -> bool {
     match error {
         sqlx::Error::Io(_) => true,
         sqlx::Error::Database(error) => error.code().is_some_and(|code| {
-            ["57P01", "57P02", "57P03"].contains(&&*code) || code.starts_with("08") && !refuses_transactions(&**error)
+            let is_refusal = refuses_transactions(&**error) || refuses_login(&**error);
+            ["57P01", "57P02", "57P03"].contains(&&*code) || code.starts_with("08") && !is_refusal
         }),
         _ => false,
     }
@@ -519,11 +525,6 @@ fn is_read_only(error: &sqlx::Error) -> bool {
         .as_database_error()
         .and_then(DatabaseError::code)
         .is_some_and(|code| ["25006", "8"].contains(&&*code))
-}
-
-/// Whether PgBouncer is in statement mode. It sends the code of a broken connection, so only the message shows this.
-fn refuses_transactions(error: &dyn DatabaseError) -> bool {
-    error.message().contains("statement pooling mode")
 }
 
 /// Converts a database error to a [`StoreError`] with a message that an operator can act on.
@@ -550,6 +551,7 @@ pub(crate) fn to_store_error(error: &sqlx::Error) -> StoreError {
             "the connection pooler does not allow transactions: set its pool_mode to transaction, or connect to PostgreSQL directly"
                 .into(),
         ),
+        _ if refuses_login(&**db_error) => StoreError::Refused(message),
         // PostgreSQL's classes for connection, resources, operator intervention and rollback.
         _ if matches!((code.len(), code.get(..2)), (5, Some("08" | "53" | "57" | "40"))) => StoreError::Unavailable(message),
         // SQLite's codes for busy and locked.

@@ -6,7 +6,7 @@ use sqlx::database::HasStatementCache;
 use sqlx::postgres::PgRow;
 use sqlx::query::Query;
 use sqlx::sqlite::SqliteRow;
-use sqlx::{Database, PgConnection, Row as _, SqliteConnection};
+use sqlx::{Database, PgConnection, QueryBuilder, Row as _, SqliteConnection};
 use uuid::Uuid;
 
 use super::migrations::LATEST_MIGRATION;
@@ -14,9 +14,19 @@ use super::privileges::LIST_OTHER_WRITERS;
 use super::{Row, Sweep};
 use crate::value::TokenId;
 
-const INSERT: &str = "INSERT INTO authmesh_tokens \
-    (id, owner, kind, version, created_at, expires_at, used_at, ended_at, secret, data) \
-    VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (id) DO NOTHING";
+macro_rules! insert {
+    ($remaining:literal) => {
+        concat!(
+            "INSERT INTO authmesh_tokens (id, owner, kind, version, created_at, expires_at, used_at, ended_at, secret, data) ",
+            $remaining
+        )
+    };
+}
+
+const INSERT: &str = insert!("VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10) ON CONFLICT (id) DO NOTHING");
+/// The values of the rows go between these two parts.
+const INSERT_EACH: (&str, &str) = (insert!(""), " ON CONFLICT (id) DO NOTHING RETURNING id");
+
 macro_rules! select {
     ($remaining:literal) => {
         concat!(
@@ -84,6 +94,7 @@ pub(super) type SqlFuture<'a, T> = BoxFuture<'a, Result<T, sqlx::Error>>;
 /// The methods of [`Store`](super::Store) and two schema checks, on one connection.
 pub(super) trait Statements {
     fn insert<'a>(&'a mut self, row: &'a Row) -> SqlFuture<'a, bool>;
+    fn insert_each<'a>(&'a mut self, rows: &'a [Row]) -> SqlFuture<'a, Vec<TokenId>>;
     fn get(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>>;
     fn list<'a>(&'a mut self, owner: &'a str, kind: Option<&'a str>, limit: u32) -> SqlFuture<'a, Vec<Row>>;
     fn get_each<'a>(&'a mut self, ids: &'a [TokenId]) -> SqlFuture<'a, Vec<Row>>;
@@ -169,6 +180,37 @@ macro_rules! statements {
                     .bind(&*row.secret)
                     .bind(&*row.data);
                 Box::pin(async move { Ok(query.execute($connection).await?.rows_affected() == 1) })
+            }
+
+            fn insert_each<'a>(&'a mut self, rows: &'a [Row]) -> SqlFuture<'a, Vec<TokenId>> {
+                if rows.is_empty() {
+                    return Box::pin(std::future::ready(Ok(Vec::new())));
+                }
+                let $this = self;
+                // In key order, so that two callers cannot deadlock.
+                let mut rows = Vec::from_iter(rows);
+                rows.sort_by_key(|row| row.id);
+
+                let mut builder = QueryBuilder::<<$row as sqlx::Row>::Database>::new(INSERT_EACH.0);
+                builder.push_values(rows, |mut values, row| {
+                    values
+                        .push_bind(uuid(row.id))
+                        .push_bind(&*row.owner)
+                        .push_bind(&*row.kind)
+                        .push_bind(row.version.cast_signed())
+                        .push_bind(row.created_at.cast_signed())
+                        .push_bind(row.expires_at.cast_signed())
+                        .push_bind(row.used_at.cast_signed())
+                        .push_bind(row.ended_at.map(u64::cast_signed))
+                        .push_bind(&*row.secret)
+                        .push_bind(&*row.data);
+                });
+                builder.push(INSERT_EACH.1);
+                Box::pin(async move {
+                    let query = builder.build().persistent($named);
+                    let query = query.try_map(|row: $row| row.try_get(0).map(token_id));
+                    query.fetch_all($connection).await
+                })
             }
 
             fn get(&mut self, id: TokenId) -> SqlFuture<'_, Option<Row>> {

@@ -1,16 +1,16 @@
 //! Imports API keys from other systems. A revoked key leaves a tombstone: a permanent row that blocks a new import.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use authmesh_core::text;
+use authmesh_core::{WriteOptions, text};
 use authmesh_proto::time::Unix;
 use hex::FromHex as _;
 use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
 use super::Tokens;
-use crate::cache::MAX_ROWS;
+use crate::cache::{MAX_OWNERS_PER_WRITE, MAX_ROWS};
 use crate::error::Error;
 use crate::new::{DAY, NewToken};
 use crate::record::{API_KEY, Record, Secret, with_json_field};
@@ -71,6 +71,21 @@ pub struct ImportedKey {
     pub data: serde_json::Value,
 }
 
+/// Imports keys in order, and returns one result for each. An invalid key stops no other. After any other error, which
+/// is then the last result, a repeated call needs only one query for each 1,000 keys that are already present.
+pub async fn import_keys(tokens: &Tokens, keys: Vec<Result<ImportedKey, Error>>) -> Vec<Result<ImportOutcome, Error>> {
+    let now = tokens.now();
+    let rows = Vec::from_iter(keys.into_iter().map(|key| key?.into_row(now)));
+    let mut results = Vec::with_capacity(rows.len());
+    for page in rows.chunks(MAX_ROWS) {
+        if let Err(error) = tokens.import_page(page, now, &mut results).await {
+            results.push(Err(error));
+            break;
+        }
+    }
+    results
+}
+
 impl Tokens {
     /// Imports an API key from another system, by its digest. Returns `false` if the key was imported earlier; it may
     /// have been revoked since. Nodes accept imported keys only with
@@ -91,39 +106,79 @@ impl Tokens {
         }
     }
 
-    /// Like [`Tokens::import`], with more detail. For the server's admin API.
+    /// Like [`Tokens::import`], with more detail.
     ///
     /// # Errors
     /// [`Error::Invalid`] names what is wrong.
     #[doc(hidden)]
     pub async fn import_key(&self, key: ImportedKey) -> Result<ImportOutcome, Error> {
-        let now = self.now();
-        let row = key.into_row(now)?;
-        let store = Arc::clone(self.store());
-        let new_row = row.clone();
-        let insert = async move { store.insert(&new_row).await };
-        // `false`: the row already exists.
-        if self.0.cache.write_and_invalidate(&row.owner, insert).await? {
-            let is_expired = !row.is_live(now);
-            return Ok(ImportOutcome::New { is_expired });
+        let result = import_keys(self, vec![Ok(key)]).await.pop();
+        result.unwrap_or_else(|| Err(Error::unavailable("the import was aborted without a result")))
+    }
+
+    /// Appends to `results`, so that those of the earlier chunks outlast an error.
+    async fn import_page(
+        &self,
+        page: &[Result<Row, Error>],
+        now: Unix,
+        results: &mut Vec<Result<ImportOutcome, Error>>,
+    ) -> Result<(), Error> {
+        let ids = BTreeSet::from_iter(page.iter().flatten().map(|row| row.id));
+        let mut stored = self.read_rows(&ids).await?;
+
+        for chunk in page.chunks(MAX_OWNERS_PER_WRITE) {
+            // Of two entries for one key, the first is imported.
+            let mut missing = BTreeMap::new();
+            for row in chunk.iter().flatten().filter(|row| !stored.contains_key(&row.id)) {
+                missing.entry(row.id).or_insert(row);
+            }
+            let missing_ids = BTreeSet::from_iter(missing.keys().copied());
+            let mut new_ids = self.insert_rows(Vec::from_iter(missing.into_values())).await?;
+            // A concurrent import has inserted the others.
+            stored.extend(self.read_rows(&(&missing_ids - &new_ids)).await?);
+
+            for row in chunk {
+                results.push(match row {
+                    Err(error) => Err(error.clone()),
+                    Ok(row) if new_ids.remove(&row.id) => {
+                        stored.insert(row.id, row.clone());
+                        let is_expired = !row.is_live(now);
+                        Ok(ImportOutcome::New { is_expired })
+                    }
+                    Ok(row) => {
+                        let deleted = || Error::unavailable("the key's record was just deleted; try again");
+                        Ok(compare(row, stored.get(&row.id).ok_or_else(deleted)?))
+                    }
+                });
+            }
         }
+        Ok(())
+    }
 
-        let old_row = self
-            .store()
-            .get(row.id)
-            .await?
-            .ok_or_else(|| Error::unavailable("the key's record was just deleted; try again"))?;
-        let new = Record::from(row);
-        let old = Record::from(old_row);
+    async fn read_rows(&self, ids: &BTreeSet<TokenId>) -> Result<BTreeMap<TokenId, Row>, Error> {
+        if ids.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let ids = Vec::from_iter(ids.iter().copied());
+        let rows = self.store().get_each(&ids).await?;
+        Ok(rows.into_iter().map(|row| (row.id, row)).collect())
+    }
 
-        // The tombstone of a deleted user's key has no owner.
-        let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
-        let fields = differing_fields(&new, &old);
-        Ok(if is_revoked || fields.is_empty() {
-            ImportOutcome::Present
-        } else {
-            ImportOutcome::Conflict { id: old.id, fields }
-        })
+    /// Returns the IDs of the rows that were new.
+    async fn insert_rows(&self, rows: Vec<&Row>) -> Result<BTreeSet<TokenId>, Error> {
+        if rows.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let owners = Vec::from_iter(rows.iter().map(|row| &*row.owner));
+        let new_rows = Vec::from_iter(rows.iter().copied().cloned());
+        let store = Arc::clone(self.store());
+        let insert = async move { store.insert_each(&new_rows).await };
+        let new_ids = self
+            .0
+            .cache
+            .write_and_invalidate_with(WriteOptions::default(), &owners, insert)
+            .await?;
+        Ok(BTreeSet::from_iter(new_ids))
     }
 
     /// Turns imported keys that were revoked over a day ago into tombstones, so that a new import does not revive them.
@@ -168,6 +223,21 @@ impl Tokens {
                 ..tombstone(row, now)
             })
             .collect())
+    }
+}
+
+/// The outcome for a key that the table already has.
+fn compare(new: &Row, old: &Row) -> ImportOutcome {
+    let new = Record::from(new.clone());
+    let old = Record::from(old.clone());
+
+    // The tombstone of a deleted user's key has no owner.
+    let is_revoked = old.ended_at.is_some() || old.owner.is_empty();
+    let fields = differing_fields(&new, &old);
+    if is_revoked || fields.is_empty() {
+        ImportOutcome::Present
+    } else {
+        ImportOutcome::Conflict { id: old.id, fields }
     }
 }
 

@@ -12,8 +12,11 @@ use tokio::time::Instant;
 use super::Tokens;
 use super::background::KEY_RELOAD_INTERVAL;
 use super::issue_time::{MAX_CUTOFF_WAIT, MAX_IMMEDIATE_LEAD_SECS, MAX_LEAD_SECS};
+use super::revoked::session_claims;
+use crate::access::Access;
 use crate::error::Error;
 use crate::signing::Claims;
+use crate::store::Row;
 
 /// How long a blind node, which cannot learn of a withdrawal, keeps signing without rereading its keys.
 const MAX_UNCONFIRMED_KEY_AGE: Duration = Duration::from_secs(2 * KEY_RELOAD_INTERVAL.as_secs());
@@ -42,9 +45,10 @@ impl Tokens {
     /// that is not enough, so prefer [`Tokens::wait_and_sign`] there.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if this process has no key ring, or a claim is reserved. [`Error::Unavailable`] before the
-    /// signing keys are first read, briefly after the current key is withdrawn, and when this node has reached neither
-    /// the other nodes nor the database for 2 min. Also if a revocation would cover the token.
+    /// [`Error::Invalid`] if this process has no key ring, a claim is reserved, or this node would reject the token's
+    /// claims or size. [`Error::Unavailable`] before the signing keys are first read, briefly after the current key is
+    /// withdrawn, and when this node has reached neither the other nodes nor the database for 2 min. Also if a
+    /// revocation would cover the token.
     /// [`Error::Refused`] if the claims are those of a record that has expired.
     pub fn sign(&self, claims: Claims) -> Result<String, Error> {
         self.count_call("sign", "access-token", self.sign_inner(claims, MAX_IMMEDIATE_LEAD_SECS))
@@ -74,7 +78,32 @@ impl Tokens {
             return Err(Error::unavailable(what));
         }
         let issued_at = self.issue_time(&claims, max_lead)?;
-        signing.sign(&claims.dated(issued_at))
+        self.sign_within_size_limit(&claims.dated(issued_at))
+    }
+
+    fn sign_within_size_limit(&self, claims: &Claims) -> Result<String, Error> {
+        let token = self.0.signing.sign(claims)?;
+        let limit = self.0.mesh.verifier().policy().max_token_bytes;
+        if token.len() > limit {
+            return Err(Error::Invalid(format!(
+                "the signed token would have {} bytes, and this node accepts at most {limit}: use fewer scopes or claims",
+                token.len()
+            )));
+        }
+        Ok(token)
+    }
+
+    /// Fails if the session could never get an access token with these settings. Call it before they are stored.
+    pub(super) fn check_access(&self, session: &Row, access: Option<&Access>) -> Result<(), Error> {
+        if access.is_none_or(|access| access.audience.is_none()) {
+            return Ok(());
+        }
+        // The size depends on the signing key, so this signs a token and discards it.
+        match self.sign_within_size_limit(&session_claims(session, access)) {
+            Err(error @ Error::Invalid(_)) => Err(error),
+            // Other errors pass, and say nothing about the settings.
+            _ => Ok(()),
+        }
     }
 
     /// Stops signing with the current key if it was withdrawn. Returns whether it was.

@@ -11,7 +11,7 @@ use authmesh_proto::time::Unix;
 use super::Tokens;
 use super::revoke::audit_key_revocation;
 use crate::error::{Error, Refusal};
-use crate::new::check_owner;
+use crate::new::{check_owner, reject_nul};
 use crate::record::{API_KEY, CODE, LINK, Record, RowData, SESSION, Secret};
 use crate::ring::Ring;
 #[cfg(feature = "sql")]
@@ -193,6 +193,7 @@ impl Tokens {
 
     async fn guess_code(&self, purpose: &str, owner: &str, code: &str) -> Result<Consumption, Error> {
         check_owner(owner)?;
+        reject_nul("a purpose", purpose)?;
         let ring = self.ring()?;
         let store = self.store();
         let code = normalize_code(code);

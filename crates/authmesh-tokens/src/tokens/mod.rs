@@ -42,7 +42,7 @@ use crate::table::{self, Table};
 use crate::uses::{MAC_KEYS_FIELD, MacKeys};
 use crate::value::{TokenId, Value, ValueKind, digest, random};
 
-pub use import::{ImportOutcome, ImportedKey};
+pub use import::{ImportOutcome, ImportedKey, import_keys};
 pub use keys::RotationOutcome;
 pub use links::Consumption;
 pub use restored::{EarlierRevocation, RestoreOutcome};
@@ -258,6 +258,7 @@ impl Tokens {
         let store = self.store();
         let (mut row, mut value) = self.generate_row(&new, self.now())?;
         let access = new.row_data.access.as_ref();
+        self.check_access(&row, access)?;
         let deadline = Instant::now() + MAX_CUTOFF_WAIT;
         let now = self.record_time(&row, access, row.created_at, deadline).await?;
         if now != row.created_at {

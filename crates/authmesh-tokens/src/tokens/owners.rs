@@ -233,6 +233,10 @@ impl Tokens {
     /// When the records are not cached and the database is unavailable.
     #[doc(hidden)]
     pub async fn api_keys(&self, owner: &str) -> Result<Vec<Record>, Error> {
+        // No owner has a NUL, but a provider's user may, and an error would block that user's sign-out.
+        if owner.contains('\0') {
+            return Ok(Vec::new());
+        }
         self.records_of_kind(owner, API_KEY).await
     }
 

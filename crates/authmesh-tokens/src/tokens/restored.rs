@@ -8,6 +8,7 @@ use super::Tokens;
 use super::unused::SCAN_TIME_LIMIT;
 use crate::cache::MAX_ROWS;
 use crate::error::Error;
+use crate::new::check_owner;
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
 use crate::value::TokenId;
 
@@ -136,6 +137,8 @@ impl Tokens {
         let now = self.now();
         let rows = match ended {
             EarlierRevocation::Key(id) => store.get(*id).await?.into_iter().collect(),
+            // Such an owner has no keys, and an error would stop the revocations after this one.
+            EarlierRevocation::Owner { owner, .. } if check_owner(owner).is_err() => Vec::new(),
             EarlierRevocation::Owner { owner, at } => {
                 let rows = self.list_all(owner, Some(API_KEY)).await?;
                 // If the owner has no newer key, one revocation covers all keys.

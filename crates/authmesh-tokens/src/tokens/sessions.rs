@@ -152,6 +152,9 @@ impl Tokens {
 
             let chain = read_chain(&row)?;
             let (new_chain, replaced) = self.advance_or_end(&row, tags, now).await?;
+            if access != old_access {
+                self.check_access(&row, access.as_ref())?;
+            }
             let issued_at = self.record_time(&row, access.as_ref(), now, deadline).await;
             // The later time must not carry the token past a revocation of the session itself.
             if issued_at != Ok(now) {

@@ -97,6 +97,33 @@ async fn new_tokens_have_limits() {
     setup.mesh.shutdown().await;
 }
 
+#[cfg(feature = "sql")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_nul_is_invalid_input_and_no_failure_of_postgresql() {
+    let server = authmesh_test_support::postgres::Postgres::start().await;
+    let setup = TokenCluster::on_postgres(1, &server).await;
+    let tokens = &setup.tokens[0];
+    let owner = "a\0b";
+    let earlier = authmesh_tokens::EarlierRevocation::Owner {
+        owner: owner.into(),
+        at: 1,
+    };
+    for error in [
+        tokens.list(owner).await.unwrap_err(),
+        tokens.list_kind(owner, "session").await.unwrap_err(),
+        tokens.list_live(owner, None).await.unwrap_err(),
+        tokens.revoke_all(owner, "session").await.unwrap_err(),
+        tokens.delete_owner(owner).await.unwrap_err(),
+        tokens.consume_code("reset", owner, "123456").await.unwrap_err(),
+        tokens.consume_code("re\0set", "alice", "123456").await.unwrap_err(),
+    ] {
+        assert!(matches!(&error, Error::Invalid(why) if why.contains("NUL")), "{error}");
+    }
+    assert_eq!(tokens.revoke_again(&earlier).await, Ok(0));
+    assert_eq!(tokens.api_keys(owner).await.unwrap(), []);
+    setup.mesh.shutdown().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_plural_of_a_kind_is_rejected() {
     let setup = TokenCluster::in_memory(1).await;

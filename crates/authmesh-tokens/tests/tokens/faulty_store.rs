@@ -140,6 +140,10 @@ impl Store for FaultyStore {
         self.call(false, |table| table.insert(row))
     }
 
+    fn insert_each<'a>(&'a self, rows: &'a [Row]) -> BoxFuture<'a, Result<Vec<TokenId>, StoreError>> {
+        self.call(false, |table| table.insert_each(rows))
+    }
+
     fn get(&self, id: TokenId) -> BoxFuture<'_, Result<Option<Row>, StoreError>> {
         self.call(false, move |table| table.get(id))
     }

@@ -1,16 +1,21 @@
 //! API keys of other systems, whose import is repeated years later.
 
+use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_core::VerifyError;
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
+use authmesh_tokens::internal::import_keys;
 use authmesh_tokens::{
-    EarlierRevocation, Error, ImportedKey, MemoryStore, NEVER, NewToken, Row, SqlStore, Store as _, Table, TokenId,
+    EarlierRevocation, Error, ImportOutcome, ImportedKey, MemoryStore, NEVER, NewToken, Row, SqlStore, Store as _,
+    Table, TokenId,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use crate::faulty_store::FaultyStore;
 use crate::setup::TokenCluster;
 
 const DAY: u64 = 86_400;
@@ -18,6 +23,75 @@ const DAY: u64 = 86_400;
 fn import_json(key: &str, owner: &str) -> Value {
     let digest = hex::encode(Sha256::digest(key));
     json!({ "sha256": digest, "owner": owner, "scopes": ["read"] })
+}
+
+const NEW: Result<ImportOutcome, Error> = Ok(ImportOutcome::New { is_expired: false });
+const PRESENT: Result<ImportOutcome, Error> = Ok(ImportOutcome::Present);
+
+/// Each key has another owner.
+fn numbered_keys(numbers: Range<usize>) -> Vec<Result<ImportedKey, Error>> {
+    let key = |n| ImportedKey::from_json(import_json(&format!("key-{n}"), &format!("user-{n}")));
+    numbers.map(key).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_import_takes_one_round_trip_for_each_chunk_that_it_writes() {
+    let store = FaultyStore::default();
+    let setup = TokenCluster::on_table(1, Table::new(store.clone()).with_imported()).await;
+    let tokens = &setup.tokens[0];
+    assert_eq!(tokens.list("user-70").await.unwrap(), []);
+
+    // The second import continues the first.
+    for (present, new, writes) in [(0, 130, 3), (130, 62, 1), (192, 0, 0)] {
+        store.calls.store(0, Ordering::SeqCst);
+        let results = import_keys(tokens, numbered_keys(0..present + new)).await;
+        assert_eq!(results, [vec![PRESENT; present], vec![NEW; new]].concat());
+        assert_eq!(store.calls.load(Ordering::SeqCst), 1 + writes);
+    }
+    assert_eq!(tokens.list("user-70").await.unwrap().len(), 1, "the cached list is old");
+
+    store.is_down.store(true, Ordering::SeqCst);
+    let results = import_keys(tokens, numbered_keys(0..200)).await;
+    assert!(matches!(results[..], [Err(Error::Unavailable { .. })]), "{results:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chunk_is_one_transaction_in_postgresql() {
+    let server = Postgres::start().await;
+    let setup = TokenCluster::on_postgres(1, &server).await;
+    assert_eq!(
+        import_keys(&setup.tokens[0], numbered_keys(0..130)).await,
+        vec![NEW; 130]
+    );
+
+    let query = "SELECT count(DISTINCT xmin::text) FROM authmesh_tokens WHERE kind = 'api-key'";
+    assert_eq!(server.sql("postgres", query), "3");
+    setup.mesh.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_given_twice_is_imported_once() {
+    let setup = TokenCluster::on(1, FaultyStore::with_latency(Duration::from_millis(10))).await;
+    let tokens = &setup.tokens[0];
+    // In one chunk, and in two.
+    for (value, gap) in [("near", 0), ("far", 64)] {
+        let key = |owner| ImportedKey::from_json(import_json(value, owner));
+        let keys = [
+            vec![key("alice")],
+            numbered_keys(0..gap),
+            vec![key("bob"), key("alice")],
+        ]
+        .concat();
+        let results = import_keys(tokens, keys).await;
+        assert_eq!([&results[0], &results[gap + 2]], [&NEW, &PRESENT]);
+        assert!(matches!(&results[gap + 1], Ok(ImportOutcome::Conflict { fields, .. }) if *fields == ["owner"]));
+    }
+
+    // Both imports read the table before either writes.
+    let import = || import_keys(tokens, numbered_keys(100..101));
+    let (first, second) = tokio::join!(import(), import());
+    let results = [first, second].concat();
+    assert!(results.contains(&NEW) && results.contains(&PRESENT), "{results:?}");
 }
 
 /// Plays that a row was ended 36 days ago.

@@ -45,3 +45,4 @@ mod sign_outs;
 mod signing;
 #[cfg(feature = "sql")]
 mod stores;
+mod verifiable;

@@ -166,6 +166,30 @@ async fn pooler_only_needs_to_allow_transactions() {
     }
 }
 
+/// A node starts despite `Unavailable`, but not despite `Refused`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refused_login_is_not_an_outage() {
+    let mut server = Postgres::start().await;
+    let trusting = PgBouncer::start(&server, &[TRANSACTION, IGNORE]).await;
+    let with_scram = PgBouncer::start(&server, &[TRANSACTION, IGNORE, "auth_type = scram-sha-256"]).await;
+    let with_md5 = PgBouncer::start(&server, &[TRANSACTION, IGNORE, "auth_type = md5"]).await;
+    for (case, url) in [
+        ("SCRAM", with_scram.url().replace('@', ":wrong@")),
+        ("MD5", with_md5.url().replace('@', ":wrong@")),
+        ("user", trusting.url().replace("postgres@", "nobody@")),
+        ("database", trusting.url() + "_misspelled"),
+    ] {
+        let result = SqlStore::new(&url).unwrap().check().await;
+        assert!(matches!(result, Err(StoreError::Refused(_))), "{case}: {result:?}");
+    }
+
+    server.stop().await;
+    let cut_off = PgBouncer::start(&server, &[TRANSACTION, IGNORE, "client_login_timeout = 0.1"]).await;
+    let store = store(&cut_off.url()).statement_timeout(Duration::from_secs(1));
+    let result = store.check().await;
+    assert!(matches!(result, Err(StoreError::Unavailable(_))), "{result:?}");
+}
+
 /// The pooler hides that its server became one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn standby_behind_a_pooler_is_rejected() {

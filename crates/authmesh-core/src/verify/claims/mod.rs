@@ -97,7 +97,11 @@ pub(crate) fn claim<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'
 }
 
 pub(crate) fn parse(jws: &CompactJws<'_>) -> Result<Map<String, Value>, VerifyError> {
-    parse_object(jws.payload()).map_err(|error| {
+    parse_payload(jws.payload())
+}
+
+fn parse_payload(payload: &[u8]) -> Result<Map<String, Value>, VerifyError> {
+    parse_object(payload).map_err(|error| {
         VerifyError::Malformed(match error {
             JsonError::RepeatedMember => "its payload has a duplicate member",
             JsonError::ReservedName => "its payload has a member with a reserved name",
@@ -131,6 +135,14 @@ pub(crate) fn check(
     claims: &Map<String, Value>,
 ) -> Result<Claims, VerifyError> {
     check_as(TokenKind::Access, rules, typ, now, claims)
+}
+
+/// Checks the payload of an access token before it is signed, by the default rules for any audience.
+///
+/// # Errors
+/// Why a node would reject the token at the time `now`.
+pub fn check_unsigned_payload(payload: &[u8], now: Unix) -> Result<(), VerifyError> {
+    check(&Rules::danger_any_audience(), None, now, &parse_payload(payload)?).map(drop)
 }
 
 /// An operator's rules for claims see the `original` claims, and all other checks see the completed ones.

@@ -22,7 +22,7 @@ use crate::cli::common::text::{count, sanitize, thousands};
 /// A batch stays well below the node's limit of 2 MiB for a request.
 const MAX_BATCH_KEYS: usize = 500;
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// Added to the request timeout, because the node writes the keys of a batch one by one.
+/// Added to the request timeout, because the node writes a batch in several steps.
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Import API keys from another system by their SHA-256 hashes
