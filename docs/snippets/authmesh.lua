@@ -1,7 +1,6 @@
 -- Calls authmesh to verify each request, and passes the identity headers to the service. Requires HAProxy 2.6 or newer. See
 -- haproxy.cfg.
 
-local url = "http://" .. os.getenv("AUTHMESH") .. "/verify"
 local timeout_ms = 10000
 
 -- The client's headers that can carry a token or a proof. If you set `server.token_header`, add it here in lower case.
@@ -14,6 +13,16 @@ local identity = {
 -- Statuses that are passed to the client. Any other failure means that the token could not be checked, and becomes 503.
 local verdicts = { [400] = true, [401] = true, [403] = true, [503] = true }
 local shown = { "content-type", "www-authenticate", "retry-after", "cache-control", "dpop-nonce" }
+
+-- The URL for the node's last known address. HAProxy forgets an address that DNS does not confirm.
+local url
+local function update_url()
+    local address = core.backends["authmesh"].servers["node"]:get_addr()
+    if address and address:find(":%d+$") then
+        url = "http://" .. address .. "/verify"
+    end
+end
+core.register_init(update_url)
 
 -- HAProxy indexes the values of a header from 0.
 local function all(values)
@@ -50,7 +59,8 @@ core.register_action("authmesh", { "http-req" }, function(txn)
         end
     end
 
-    local answer = core.httpclient():get({ url = url, headers = question, timeout = timeout_ms })
+    update_url()
+    local answer = url and core.httpclient():get({ url = url, headers = question, timeout = timeout_ms })
     local status = answer and answer.status or 0
 
     if status == 200 then

@@ -229,6 +229,25 @@ async fn go_middleware_reuses_its_connections() {
     assert!(connections <= 3 * CLIENTS, "{connections} connections");
 }
 
+/// The Lua client's own resolver knows neither the hosts file nor search domains. Here, DNS is a socket that stays silent.
+#[tokio::test(flavor = "multi_thread")]
+async fn haproxy_finds_the_node_by_a_name_that_only_the_system_resolves() {
+    let idp = MockProvider::start().await;
+    let authmesh = Authmesh::start(&idp.issuer()).await;
+    let upstream = Upstream::start().await;
+    let dns = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let nameserver = format!("nameserver silent {}", dns.local_addr().unwrap());
+    let by_name = format!(
+        "\nglobal\n    setenv AUTHMESH localhost:{}\n",
+        authmesh.address().port()
+    );
+    let edits = [("parse-resolv-conf", &*nameserver), ("\nglobal\n", &by_name)];
+
+    let haproxy = Gateway::start_edited(Kind::Haproxy, authmesh.address(), upstream.address(), edits).await;
+    let answer = send(http().get(haproxy.url("/orders")).bearer_auth(idp.token("alice"))).await;
+    answer.expect(200, "a node at localhost");
+}
+
 /// HAProxy ignores the errors of an action, and goes on with the request.
 #[tokio::test(flavor = "multi_thread")]
 async fn haproxy_refuses_all_requests_if_its_action_fails() {
