@@ -53,10 +53,18 @@ async fn printed_commands_have_the_documented_results() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn printed_commands_work_in_a_terminal_without_the_chosen_admin_token() {
+async fn printed_commands_use_the_chosen_admin_token_without_showing_it() {
     let chosen = "only-for-this-test-of-dev-mode";
     let mut cluster = DevCluster::start_with_variables(1, &[], &[("AUTHMESH_ADMIN_TOKEN", chosen)]).await;
-    for step in cluster.printed().run_commands().await {
+    let exported = cluster.service_variables().await;
+    assert!(exported.iter().all(|(name, _)| name != "AUTHMESH_ADMIN_TOKEN"));
+    let mut printed = cluster.printed().clone();
+    assert_eq!(printed.admin_credential(), "$AUTHMESH_ADMIN_TOKEN");
+
+    for command in &mut printed.commands {
+        *command = command.replace("$AUTHMESH_ADMIN_TOKEN", chosen);
+    }
+    for step in printed.run_commands().await {
         let status = step.expectation()[..3].parse().unwrap();
         step.response.expect(status, &step.command);
     }

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 
 use self::issuer::DevIssuer;
 use self::redis::{CLUSTER, DevRedis};
-use crate::config::{Client, Operator, Role, Secret};
+use crate::config::{Client, Secret};
 use crate::random;
 use crate::serve::database::TempDatabase;
 use crate::serve::{
@@ -28,6 +28,7 @@ use crate::signals::Signals;
 const AUDIENCE: &str = "dev-api";
 /// The client that may call the introspection endpoint, and stream the revocations as a follower.
 const CLIENT: &str = "dev";
+const ADMIN_TOKEN_VARIABLE: &str = "AUTHMESH_ADMIN_TOKEN";
 // Added to `--port-base`, which is the forward-auth port of the first node.
 const ADMIN_PORT_OFFSET: u16 = 100;
 const ISSUER_PORT_OFFSET: u16 = 200;
@@ -59,8 +60,7 @@ pub(crate) async fn run(
     let app = issuer.router();
     let issuer_task = tokio::spawn(async move { axum::serve(issuer_listener, app).await });
 
-    let credential = format!("dev-{}", random::hex::<12>().map_err(ServeError::new)?);
-    let (admin_token, operators) = admin_credentials(&credential)?;
+    let (admin_token, generated_token) = admin_token()?;
     let in_memory_redis = Arc::new(memory::Cluster::new());
     let cluster_ring = random_key_ring()?;
     let tokens_ring = random_key_ring()?;
@@ -119,7 +119,7 @@ pub(crate) async fn run(
                 audience: AUDIENCE.to_owned(),
             }],
         )?;
-        let access = AdminAccess::new(Some(admin_token.clone()), &operators);
+        let access = AdminAccess::new(Some(admin_token.clone()), &[]);
         if index == 0 {
             let code = access.as_ref().and_then(AdminAccess::create_one_time_code);
             status_page_url = code.map(|code| format!("{admin_url}/#{code}"));
@@ -145,7 +145,7 @@ pub(crate) async fn run(
     let text = banner(
         &node_rows,
         &issuer_url,
-        &credential,
+        generated_token.as_deref(),
         secrets,
         &notes,
         redis.as_ref(),
@@ -189,18 +189,15 @@ fn port_at(port_base: u16, offset: u16) -> Result<u16, ServeError> {
         .ok_or_else(|| ServeError::new("--port-base is too high: the issuer listens on that port plus 200"))
 }
 
-/// Returns the admin token and the operators. The printed commands use `generated`. If `AUTHMESH_ADMIN_TOKEN` sets the
-/// admin token, which must not be printed, `generated` belongs to an operator.
-fn admin_credentials(generated: &str) -> Result<(Secret, Vec<Operator>), ServeError> {
-    let credential = Secret::new(generated).map_err(ServeError::new)?;
-    match std::env::var("AUTHMESH_ADMIN_TOKEN") {
-        Ok(chosen) if !chosen.is_empty() => {
-            let name = CLIENT.to_owned();
-            let role = Role::Admin;
-            let operator = Operator { name, role, credential };
-            Ok((Secret::new(&chosen).map_err(ServeError::new)?, vec![operator]))
+/// Returns the admin token, and its text if it was generated. A token from the environment is never printed, because it
+/// may also be that of a real cluster.
+fn admin_token() -> Result<(Secret, Option<String>), ServeError> {
+    match std::env::var(ADMIN_TOKEN_VARIABLE) {
+        Ok(chosen) if !chosen.is_empty() => Ok((Secret::new(&chosen).map_err(ServeError::new)?, None)),
+        _ => {
+            let generated = format!("dev-{}", random::hex::<12>().map_err(ServeError::new)?);
+            Ok((Secret::new(&generated).map_err(ServeError::new)?, Some(generated)))
         }
-        _ => Ok((credential, Vec::new())),
     }
 }
 
@@ -258,7 +255,7 @@ fn random_key_ring() -> Result<KeyRing, ServeError> {
 fn banner(
     node_rows: &[(String, String, String)],
     issuer: &str,
-    credential: &str,
+    generated_token: Option<&str>,
     (secret, follower_secret): (&str, &str),
     notes: &str,
     redis: Option<&DevRedis>,
@@ -296,9 +293,25 @@ fn banner(
         format!(", on node {last_name}")
     };
 
+    let (credential, token_hint, token_export) = match generated_token {
+        Some(token) => (
+            token.to_owned(),
+            String::new(),
+            format!("  export {ADMIN_TOKEN_VARIABLE}={token}\n"),
+        ),
+        None => (
+            format!("${ADMIN_TOKEN_VARIABLE}"),
+            format!(
+                "The commands below need your admin token. First export {ADMIN_TOKEN_VARIABLE}, with the value that this server got.\n\n"
+            ),
+            String::new(),
+        ),
+    };
+
     text.push_str(&format!(
         "  issuer {issuer}        (RS256, ES256, EdDSA keys; POST /token issues a token, POST /rotate replaces the keys)\n\n  \
          {notes}\n\n\
+         {token_hint}\
          Try it (in zsh, first run `setopt interactivecomments`). Get a token for alice, verify it, then revoke it:\n  \
          T=$(curl -s -d sub=alice {issuer}/token)\n  \
          curl -i -H \"Authorization: Bearer $T\" {first_url}/verify     # 200, X-Authmesh-Outcome: verified\n  \
@@ -319,8 +332,8 @@ fn banner(
          curl -i -X DELETE -H \"Authorization: Bearer {credential}\" '{admin_url}/v1/tokens?owner=bob&kind=api-key'     # 200, rows: 1\n  \
          curl -i -H \"Authorization: Bearer $K\" {last_url}/verify     # 401 revoked{on_last_node}\n\n\
          For commands such as `authmesh status` and `authmesh revoke`:\n  \
-         export AUTHMESH_ADMIN_URL={admin_url}\n  \
-         export AUTHMESH_ADMIN_TOKEN={credential}\n\n\
+         export AUTHMESH_ADMIN_URL={admin_url}\n\
+         {token_export}\n\
          For a service that uses the package for Python, Node.js or Go:\n  \
          export AUTHMESH_URL={first_url} AUTHMESH_CLIENT={CLIENT}\n  \
          export AUTHMESH_SECRET={follower_secret}\n\n\
