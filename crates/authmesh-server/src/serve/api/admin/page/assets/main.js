@@ -26,7 +26,7 @@ const NAMES = {
 
 const main = document.getElementById("main");
 const nav = document.getElementById("nav");
-const signOut = document.getElementById("sign-out");
+const lock = document.getElementById("lock");
 let stopView = () => {};
 let operator = null;
 
@@ -92,7 +92,7 @@ function show() {
 function signIn(message = "") {
   stopView();
   stopView = () => {};
-  nav.hidden = signOut.hidden = true;
+  nav.hidden = lock.hidden = true;
   const input = h("input", {
     type: "password",
     name: "credential",
@@ -130,8 +130,8 @@ function signIn(message = "") {
 
 function onSignedIn(signedIn) {
   operator = signedIn;
-  nav.hidden = signOut.hidden = false;
-  signOut.title = operator.name ? `Signed in as ${operator.name} (${operator.role})` : "";
+  nav.hidden = lock.hidden = false;
+  lock.title = operator.name ? `Signed in as ${operator.name} (${operator.role})` : "";
   if (nav.children.length === 0)
     nav.append(...Object.entries(NAMES).map(([id, name]) => h("a", { href: `#${id}` }, name)));
   api("stats").then(
@@ -148,7 +148,7 @@ function onSignedIn(signedIn) {
   show();
 }
 
-signOut.addEventListener("click", async () => {
+lock.addEventListener("click", async () => {
   await api("session", { method: "DELETE" }).catch(() => {});
   signIn();
 });
