@@ -40,6 +40,8 @@ async fn readme_signs_a_user_out_on_three_nodes() {
     let paste = r#"echo pasting; eval "$(sed -n '/^Try it/,/^$/s/^  //p' "$WORLD/servers.log")""#;
     let printed = Reader::new("readme_signs_a_user_out_on_three_nodes")
         .follow_with("README.md", &[("TOKEN=$(curl", GREETING)])
+        // The start message asks for this.
+        .run("export AUTHMESH_ADMIN_TOKEN=only-for-this-demo")
         .run(paste)
         .printed()
         .await;

@@ -8,13 +8,15 @@ use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::client::UpstreamRequest;
 use crate::raw::read_head;
 
 const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// In a burst, a proxy opens a connection for each request.
+const LISTEN_BACKLOG: u32 = 4096;
 /// At this path, the service sets its own CORS headers, which allow every origin.
 pub const OWN_CORS_PATH: &str = "/own-cors";
 const OWN_CORS_HEADERS: &str =
@@ -34,9 +36,9 @@ pub struct Upstream {
 impl Upstream {
     /// Starts the service on a free port.
     pub async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0")
-            .await
-            .expect("a port for the upstream service");
+        let socket = TcpSocket::new_v4().expect("a socket for the upstream service");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let listener = socket.listen(LISTEN_BACKLOG).expect("a bound socket can listen");
         let address = listener.local_addr().expect("address of a bound listener");
         let connections = Arc::new(AtomicUsize::new(0));
         let accepted = Arc::clone(&connections);

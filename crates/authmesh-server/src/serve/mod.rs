@@ -4,7 +4,7 @@
 //   run:      server, dry_run, config_reload, running_node, sockets, systemd
 //   api:      admin, forward, oauth, logout, cache, write_limit, tokens, revocation_request, rest
 //   routing:  routes, path_aliases, method_overrides, resources, original, interpretations
-//   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, startup, wake
+//   listener: accept, backlog, idle, transport, certificate, header_limit, slots, service, body, startup, wake
 //   node:     bootstrap, address, sign_out, mesh, issuer, token_table, database, node_file, user_snapshot, state_dir
 //   observe:  rejection_log, logging, trail, telemetry, services, followers
 //   base:     credential, reload, problems, replies, limits, peer, task, error
@@ -46,6 +46,7 @@ mod routing {
 mod listener {
     pub(crate) mod accept;
     pub(crate) mod backlog;
+    pub(crate) mod body;
     pub(crate) mod certificate;
     pub(crate) mod header_limit;
     pub(crate) mod idle;

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use crate::ids;
+use crate::serve::api::rest::lists::capped;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::trail::current_client_address;
@@ -36,7 +37,7 @@ macro_rules! target_request {
             client: Option<String>,
             /// Up to two claim values, each as `NAME=VALUE`. `NAME` is a claim name from the issuer's configuration
             /// (`tenant=org_acme`) or a JSON pointer (`/org_id=org_acme`).
-            #[serde(default)]
+            #[serde(default, deserialize_with = "capped::<2, _, _>")]
             #[schemars(length(max = 2))]
             claims: Vec<String>,
             /// A signing key, identified by its key ID in the issuer's current JWKS.

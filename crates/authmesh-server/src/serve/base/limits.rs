@@ -7,6 +7,11 @@ use crate::files::ConnectionLimits;
 
 /// A write then waits for its slot too, and its refusal should come within 2 s.
 const CACHE_API_BACKLOG_WAIT: Duration = Duration::from_millis(500);
+/// Envoy opens this many streams on a new connection before it has read our limit. The excess would fail.
+const MAX_STREAMS: u32 = 1024;
+const MAX_LOGOUT_STREAMS: u32 = 256;
+/// The default of the `h2` crate, against floods of resets (CVE-2023-44487).
+const MAX_LOGOUT_EARLY_RESETS: usize = 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Limits {
@@ -20,6 +25,11 @@ pub(crate) struct Limits {
     pub(crate) other_connections: usize,
     /// How long such a connection waits before it is closed. `None`: without a limit.
     pub(crate) backlog_wait: Option<Duration>,
+    /// Maximum number of concurrent requests on an HTTP/2 connection.
+    pub(crate) streams: u32,
+    /// How many requests a client may cancel on an HTTP/2 connection while the node has not begun them. One more closes
+    /// the connection, and a proxy has the requests of all its users on it.
+    pub(crate) early_resets: usize,
     pub(crate) request_timeout: Duration,
     pub(crate) max_token_bytes: usize,
     /// Time for open requests to finish when the server stops.
@@ -34,6 +44,8 @@ impl Default for Limits {
             overflow_wait: Duration::from_secs(1),
             other_connections: 10_000,
             backlog_wait: None,
+            streams: MAX_STREAMS,
+            early_resets: MAX_STREAMS as usize,
             request_timeout: Duration::from_secs(10),
             max_token_bytes: 16 << 10,
             drain: Duration::from_secs(5),
@@ -71,10 +83,10 @@ impl Limits {
                 default.overflow_wait
             },
             other_connections: configured_max.min(other),
-            backlog_wait: None,
             request_timeout: config.server.request_timeout,
             max_token_bytes: config.cache.max_token_bytes,
             drain: config.server.drain,
+            ..default
         }
     }
 
@@ -89,6 +101,15 @@ impl Limits {
             connections: connections.min(self.other_connections),
             overflow: 0,
             ..self
+        }
+    }
+
+    /// The logout listener is public, so a connection gets less than on the others.
+    pub(crate) fn for_logout(self, connections: usize) -> Self {
+        Self {
+            streams: MAX_LOGOUT_STREAMS,
+            early_resets: MAX_LOGOUT_EARLY_RESETS,
+            ..self.without_overflow(connections)
         }
     }
 

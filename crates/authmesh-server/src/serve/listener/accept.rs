@@ -125,7 +125,8 @@ fn http_builder(limits: &Limits) -> Builder<TokioExecutor> {
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(256)
+        .max_concurrent_streams(limits.streams)
+        .max_pending_accept_reset_streams(limits.early_resets)
         .max_header_list_size(u32::try_from(limits.max_header_bytes()).unwrap_or(u32::MAX));
     builder
 }

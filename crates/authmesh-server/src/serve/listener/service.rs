@@ -10,17 +10,18 @@ use http::{Extensions, Request};
 use hyper::body::Incoming;
 use tower::ServiceExt as _;
 
+use super::body::{self, RequestBody};
 use super::startup::{Startup, while_starting};
 use crate::serve::base::replies::respond;
 
 /// Handles the most frequent requests directly, because the router would make them 10 % slower. The router must
 /// serve these requests too.
 pub(crate) trait FastPath: Send + Sync + 'static {
-    fn accepts(&self, request: &Request<Incoming>) -> bool;
+    fn accepts(&self, request: &Request<RequestBody>) -> bool;
 
     fn call(
         &self,
-        request: Request<Incoming>,
+        request: Request<RequestBody>,
         add_extensions: impl FnOnce(&mut Extensions) + Send,
     ) -> impl Future<Output = Response> + Send;
 
@@ -34,11 +35,11 @@ pub(crate) trait FastPath: Send + Sync + 'static {
 pub(crate) enum NoFastPath {}
 
 impl FastPath for NoFastPath {
-    fn accepts(&self, _: &Request<Incoming>) -> bool {
+    fn accepts(&self, _: &Request<RequestBody>) -> bool {
         false
     }
 
-    async fn call(&self, _: Request<Incoming>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
+    async fn call(&self, _: Request<RequestBody>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
         match *self {}
     }
 }
@@ -87,15 +88,22 @@ impl<F: FastPath> ListenerService<F> {
         request: Request<Incoming>,
         add_extensions: impl FnOnce(&mut Extensions) + Send,
     ) -> Response {
-        if let Some(fast_path) = &self.fast_path
+        let (request, unread_body) = body::track(request);
+        let mut response = if let Some(fast_path) = &self.fast_path
             && self.startup.as_ref().is_none_or(Startup::has_ended)
             && fast_path.accepts(&request)
         {
-            return fast_path.call(request, add_extensions).await;
+            fast_path.call(request, add_extensions).await
+        } else {
+            let mut request = request.map(Body::new);
+            add_extensions(request.extensions_mut());
+            let Ok(response) = self.router.clone().oneshot(request).await;
+            response
+        };
+
+        if let Some(unread_body) = unread_body {
+            unread_body.discard(&mut response).await;
         }
-        let mut request = request.map(Body::new);
-        add_extensions(request.extensions_mut());
-        let Ok(response) = self.router.clone().oneshot(request).await;
         response
     }
 }

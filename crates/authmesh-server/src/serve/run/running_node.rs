@@ -104,7 +104,7 @@ impl RunningNode {
         // Back-channel logout. `budget` has the limits of its listener.
         if let Some((socket, budget)) = sockets.logout {
             let router = logout::router(sign_out.mesh.clone(), budget, limits);
-            serve("logout", socket, router, limits.without_overflow(budget.connections));
+            serve("logout", socket, router, limits.for_logout(budget.connections));
         }
         if let Some((socket, tokens)) = sockets.tokens.zip(sign_out.tokens) {
             let router = tokens::for_services(mesh.clone(), tokens, limits);

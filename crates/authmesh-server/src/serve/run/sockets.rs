@@ -15,8 +15,9 @@ use crate::serve::base::problems::{ADMIN_API_DISABLED, StartupProblems};
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::listener::certificate::ServerCertificate;
 
-/// With the default of 128, the kernel ignores the rest of a burst of connections, and their clients wait for seconds.
-const CACHE_API_BACKLOG: u32 = 4096;
+/// The kernel ignores the connections of a burst that exceed this queue, and their clients try again only after a
+/// second. Linux caps the value at `net.core.somaxconn`.
+const LISTEN_BACKLOG: u32 = 4096;
 
 /// The bound sockets of a node, each with its listener's credential or rate limit ([`Budget`]).
 #[derive(Debug)]
@@ -68,8 +69,7 @@ impl Sockets {
             sockets.logout = Some((bind(address).await?, logout_budget(config)));
         }
         if let (Some(address), Some(token)) = (config.cache_api.listen, &config.cache_api.token) {
-            let listener = bind_cache_api(address).map_err(|error| bind_error(address, &error))?;
-            sockets.cache = Some((listener, Credential::for_cache_api(config, token, files)));
+            sockets.cache = Some((bind(address).await?, Credential::for_cache_api(config, token, files)));
         }
         if let Some(address) = config.tokens.as_ref().and_then(|tokens| tokens.listen) {
             sockets.tokens = Some(bind(address).await?);
@@ -128,18 +128,17 @@ fn logout_budget(config: &Config) -> Budget {
 }
 
 pub(crate) async fn bind(address: SocketAddr) -> Result<TcpListener, ServeError> {
-    let listener = TcpListener::bind(address).await;
-    listener.map_err(|error| bind_error(address, &error))
+    listen(address).map_err(|error| bind_error(address, &error))
 }
 
-fn bind_cache_api(address: SocketAddr) -> io::Result<TcpListener> {
+fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
-    socket.listen(CACHE_API_BACKLOG)
+    socket.listen(LISTEN_BACKLOG)
 }
 
 fn bind_error(address: SocketAddr, error: &io::Error) -> ServeError {

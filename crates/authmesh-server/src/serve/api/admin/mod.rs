@@ -23,12 +23,14 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
 use http::Method;
 use serde_json::json;
+use tokio::time::{Instant, timeout};
 
 use self::auth::access::AdminCaller;
 use self::auth::audit::{self, AuditedAction};
 use self::page::history::History;
 use super::rest::endpoint::{Endpoint, EndpointRules};
 use super::rest::problem::{self, Problem};
+use super::rest::responses::timed_out;
 use super::tokens::{Caller, TokensState};
 use crate::config::Role;
 use crate::serve::Limits;
@@ -37,7 +39,7 @@ use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::reload::WatchedFiles;
 use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::node::sign_out::SignOutService;
-use crate::serve::observe::telemetry::requests::traced;
+use crate::serve::observe::telemetry::requests::traced_until;
 use crate::serve::observe::trail;
 
 pub(crate) use self::auth::access::AdminAccess;
@@ -92,20 +94,13 @@ pub(crate) fn router(
         .layer(Extension(Caller::Operator))
         // The guard covers everything, including unknown paths, so nothing is revealed without the credential. Requests
         // that it rejects create no trace.
-        .layer(middleware::from_fn(|request, next| traced("admin", request, next)))
         .layer(middleware::from_fn_with_state(app.clone(), guard));
     guarded_routes.merge(open_routes).merge(page::router()).with_state(app)
 }
 
 async fn enforce_timeout(State(app): State<AdminState>, request: Request, next: Next) -> Response {
-    with_timeout(app.limits.request_timeout, next.run(request)).await
-}
-
-async fn with_timeout(timeout: Duration, response: impl Future<Output = Response>) -> Response {
-    tokio::time::timeout(timeout, response).await.unwrap_or_else(|_| {
-        let detail = "the request timed out, but the operation may still complete: send the request again";
-        Problem::new(problem::TIMED_OUT, detail).into_response()
-    })
+    let response = timeout(app.limits.request_timeout, next.run(request)).await;
+    response.unwrap_or_else(|_| timed_out())
 }
 
 /// Checks the credential, and forbids caching.
@@ -139,9 +134,9 @@ async fn authorize_and_run(app: &AdminState, caller: AdminCaller, mut request: R
     let response = if caller.has_role(role) {
         request.extensions_mut().insert(caller);
         let peer = PeerAddr::for_audit(&request);
-        let timeout = app.limits.request_timeout + extra_time;
+        let deadline = Instant::now() + app.limits.request_timeout + extra_time;
         // Adds the client's address to the audit events of this request.
-        with_timeout(timeout, trail::with_client_address(peer, next.run(request))).await
+        trail::with_client_address(peer, traced_until(deadline, "admin", request, next, timed_out)).await
     } else {
         Problem::new(problem::ROLE, "the role of your credential does not allow this request")
             .with("needed", json!(role))

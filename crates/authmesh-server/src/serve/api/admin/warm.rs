@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 
 use super::AdminState;
 use crate::serve::api::rest::handler_types::JsonBody;
+use crate::serve::api::rest::lists::capped;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::rest::responses::AuditSubject;
 
@@ -54,6 +55,7 @@ struct IssuerRefreshResult {
 #[schemars(inline)]
 pub(super) struct WarmRequest {
     /// The access tokens to verify, at most 1,000.
+    #[serde(deserialize_with = "capped::<MAX_TOKENS, _, _>")]
     #[schemars(length(max = MAX_TOKENS))]
     tokens: Vec<String>,
 }

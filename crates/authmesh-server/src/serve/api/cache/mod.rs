@@ -34,12 +34,12 @@ use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
 use crate::serve::base::replies::{no_store, with_challenge};
 use crate::serve::listener::service::ListenerService;
-use crate::serve::observe::telemetry::requests::traced;
+use crate::serve::observe::telemetry::requests::traced_until;
 
 /// Equal to the limit for one value in the L2 (Redis) cache.
 const MAX_VALUE_BYTES: usize = 256 << 10;
-/// Bounds the memory of namespaces, which are never freed.
-const MAX_NAMESPACES: usize = 1024;
+/// A kept handle only saves time. For any further namespace, each request creates its own.
+const MAX_KEPT_HANDLES: usize = 1024;
 const MAX_KEY_BYTES: usize = 4096;
 const MAX_TAGS: usize = 16;
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
@@ -99,10 +99,9 @@ fn router(app: Arc<CacheApiState>) -> Router {
 /// Checks the credential, traces the request, limits its time, and forbids caching. Each further layer costs CPU time.
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
     if app.is_authorized(request.headers()) {
-        let response = tokio::time::timeout(app.limits.request_timeout, traced("cache", request, next)).await;
-        return no_store(
-            response.unwrap_or_else(|_| Problem::new(problem::TIMED_OUT, "the request timed out").into_response()),
-        );
+        let deadline = tokio::time::Instant::now() + app.limits.request_timeout;
+        let timed_out = || Problem::new(problem::TIMED_OUT, "the request timed out").into_response();
+        return no_store(traced_until(deadline, "cache", request, next, timed_out).await);
     }
     let detail = match bearer(request.headers()) {
         Some(_) => "the credential is not this node's cache_api.token",
@@ -122,18 +121,13 @@ impl CacheApiState {
         if let Some(cache) = namespaces.get(name) {
             return Ok(cache.clone());
         }
-        if namespaces.len() == MAX_NAMESPACES {
-            let detail = format!(
-                "the limit of {MAX_NAMESPACES} namespaces has been reached: use fewer namespaces, and put the \
-                 variable part in the key"
-            );
-            return Err(Problem::new(problem::BAD_VALUE, detail));
-        }
         let cache = self
             .mesh
             .cache(Namespace::new(name).lifetime(MAX_TTL))
             .map_err(|error| Problem::new(problem::BAD_VALUE, error.to_string()))?;
-        namespaces.insert(name.to_owned(), cache.clone());
+        if namespaces.len() < MAX_KEPT_HANDLES {
+            namespaces.insert(name.to_owned(), cache.clone());
+        }
         Ok(cache)
     }
 

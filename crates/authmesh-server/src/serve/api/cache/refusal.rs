@@ -7,14 +7,12 @@ use authmesh_core::internal::count_refusal;
 use axum::body::{Body, Bytes};
 use axum::response::Response;
 use http::{Extensions, Method, Request};
-use http_body_util::{BodyExt as _, Limited};
-use hyper::body::Incoming;
 use serde_json::value::RawValue;
-use tokio::time::timeout;
 
-use super::{CacheApiState, MAX_VALUE_BYTES};
+use super::CacheApiState;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::base::replies::no_store;
+use crate::serve::listener::body::RequestBody;
 use crate::serve::listener::service::FastPath;
 
 static REFUSAL: LazyLock<http::Response<Bytes>> = LazyLock::new(|| too_many_writes().render());
@@ -27,34 +25,27 @@ pub(super) fn too_many_writes() -> Problem {
 }
 
 impl FastPath for CacheApiState {
-    fn accepts(&self, request: &Request<Incoming>) -> bool {
+    fn accepts(&self, request: &Request<RequestBody>) -> bool {
         matches!(*request.method(), Method::PUT | Method::DELETE)
             && self.write_limit.is_full()
             && self.is_authorized(request.headers())
             && self.existing_cache(request.uri().path()).is_some()
     }
 
-    async fn call(&self, request: Request<Incoming>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
+    async fn call(&self, request: Request<RequestBody>, _: impl FnOnce(&mut Extensions) + Send) -> Response {
         if let Some(cache) = self.existing_cache(request.uri().path()) {
             count_refusal(&cache);
         }
 
-        // An unread body would end the connection, and the client might not get the response.
-        let _ = timeout(self.limits.request_timeout, discard(request.into_body())).await;
         self.write_limit.pace_refusal().await;
         no_store(REFUSAL.clone().map(Body::from))
     }
 }
 
 impl CacheApiState {
-    /// `None` for a namespace that is new or percent-encoded, which the router handles.
+    /// `None` for a namespace that has no kept handle or is percent-encoded, which the router handles.
     fn existing_cache(&self, path: &str) -> Option<Cache<Box<RawValue>>> {
         let name = path.strip_prefix("/v1/cache/")?.split('/').next()?;
         self.namespaces.lock().get(name).cloned()
     }
-}
-
-async fn discard(body: Incoming) {
-    let mut body = Limited::new(body, MAX_VALUE_BYTES);
-    while let Some(Ok(_)) = body.frame().await {}
 }

@@ -19,11 +19,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use http::header::{CONTENT_TYPE, HOST};
 use http::{Method, StatusCode};
-use hyper::body::Incoming;
 
 use super::{oauth, tokens};
 use crate::serve::api::oauth::OAuthState;
 use crate::serve::base::replies::{no_store, respond};
+use crate::serve::listener::body::RequestBody;
 use crate::serve::listener::service::{FastPath, ListenerService};
 use crate::serve::node::sign_out::SignOutService;
 use crate::serve::observe::telemetry::endpoints::{EndpointLabel, EndpointMetrics};
@@ -101,7 +101,7 @@ pub(crate) fn service(
 
 /// The endpoints that verify tokens (`ext_authz` is Envoy's, over gRPC) bypass the router, for speed.
 impl FastPath for ForwardState {
-    fn accepts(&self, request: &http::Request<Incoming>) -> bool {
+    fn accepts(&self, request: &http::Request<RequestBody>) -> bool {
         let path = request.uri().path();
         path == VERIFY_PATH
             || (path == ext_authz::PATH || path == oauth::VERIFY_PATH) && request.method() == Method::POST
@@ -109,7 +109,7 @@ impl FastPath for ForwardState {
 
     async fn call(
         &self,
-        mut request: http::Request<Incoming>,
+        mut request: http::Request<RequestBody>,
         add_extensions: impl FnOnce(&mut http::Extensions) + Send,
     ) -> Response {
         match request.uri().path() {

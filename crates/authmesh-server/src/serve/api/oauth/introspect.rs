@@ -34,7 +34,9 @@ pub(super) async fn handle(State(app): State<Arc<OAuthState>>, request: Request)
     };
     let client = &request.client;
     let token = request.token.as_bytes();
-    let (result, span) = app.verify_traced(&client.verifier, token, PATH, &request.headers).await;
+    let (result, span) = app
+        .verify_traced(&client.verifier, token, PATH, &request.headers, Duration::MAX)
+        .await;
     let result = match result {
         Ok(Ok(verification)) if wait > Duration::ZERO => app.long_poll(client, token, verification, wait).await,
         result => result,

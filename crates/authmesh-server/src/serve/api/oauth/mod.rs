@@ -135,21 +135,27 @@ impl OAuthState {
         response
     }
 
-    /// Also returns the request's span. Only requests that need more than a cache hit get one.
+    /// Also returns the request's span. Only requests that need more than a cache hit get one. `max_wait` can only
+    /// shorten the request timeout.
     async fn verify_traced(
         &self,
         verifier: &Verifier,
         token: &[u8],
         path: &'static str,
         headers: &HeaderMap,
+        max_wait: Duration,
     ) -> (VerifyResult, Span) {
         if let Some(hit) = verifier.try_hit(token) {
             return (Ok(hit), Span::none());
         }
         let span = requests::span(&Method::POST, path, headers);
         // Boxed, so that the future stays small for hits.
-        let verification = Box::pin(self.verify(verifier, token));
-        (verification.instrument(span.clone()).await, span)
+        let verification = Box::pin(tokio::time::timeout(max_wait, self.verify(verifier, token)));
+        let result = verification.instrument(span.clone()).await;
+        match result {
+            Ok(verdict) => (verdict, span),
+            Err(_) => (Err(timed_out()), span),
+        }
     }
 
     async fn verify(&self, verifier: &Verifier, token: &[u8]) -> VerifyResult {

@@ -1,5 +1,6 @@
 //! Extractors and response types for handlers. Each can describe itself in the OpenAPI document.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
@@ -13,11 +14,12 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, Uri};
 use schemars::JsonSchema;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
+use super::lists::CappedList;
 use super::openapi::{Operation, Schemas};
 use super::problem::{self, Problem};
 
@@ -74,7 +76,7 @@ pub(crate) async fn reject_body(request: Request) -> Result<Request, Problem> {
 pub(crate) async fn reject_body_except(ignored: &[&str], mut request: Request) -> Result<Request, Problem> {
     let body = read_body(std::mem::take(request.body_mut())).await?;
     let has_no_input = body.trim_ascii().is_empty()
-        || parse(&body).is_ok_and(|fields: Option<Map<String, Value>>| {
+        || parse(&body).is_ok_and(|fields: Option<BTreeMap<String, IgnoredAny>>| {
             fields
                 .iter()
                 .flatten()
@@ -118,12 +120,12 @@ fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
 /// One thing, or a list of them.
 #[derive(JsonSchema)]
 #[schemars(inline, untagged)]
-pub(crate) enum OneOrMany<T> {
+pub(crate) enum OneOrMany<T, const MAX: usize> {
     One(T),
-    Many(#[schemars(length(max = 1000))] Vec<T>),
+    Many(#[schemars(length(max = MAX))] CappedList<T, MAX>),
 }
 
-impl<'de, T: DeserializeOwned> Deserialize<'de> for OneOrMany<T> {
+impl<'de, T: DeserializeOwned, const MAX: usize> Deserialize<'de> for OneOrMany<T, MAX> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // A derived untagged enum would not report which field is unknown.
         let json = Box::<RawValue>::deserialize(deserializer)?;

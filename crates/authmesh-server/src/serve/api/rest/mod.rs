@@ -2,6 +2,7 @@
 
 pub(crate) mod endpoint;
 pub(crate) mod handler_types;
+pub(crate) mod lists;
 pub(crate) mod openapi;
 pub(crate) mod problem;
 pub(crate) mod responses;

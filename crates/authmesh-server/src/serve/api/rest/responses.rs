@@ -1,8 +1,17 @@
 //! Parts of responses that several APIs share.
 
 use authmesh_core::CommitState;
+use axum::response::{IntoResponse as _, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
+
+use super::problem::{self, Problem};
+
+/// The response to a request that has timed out, and that is safe to repeat.
+pub(crate) fn timed_out() -> Response {
+    let detail = "the request timed out, but the operation may still complete: send the request again";
+    Problem::new(problem::TIMED_OUT, detail).into_response()
+}
 
 /// What an action affected, for the audit trail. Handlers add it to their response's extensions.
 #[derive(Debug, Clone)]

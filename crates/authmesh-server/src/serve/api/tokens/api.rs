@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use authmesh_core::AuthMesh;
+use authmesh_tokens::internal::import_keys;
 use authmesh_tokens::{
     Consumption, Error, ImportOutcome, ImportedKey, Record, Refusal, RevokeOutcome, RotationOutcome,
     SERVICE_SCOPE_PREFIX, TokenId, Tokens,
@@ -467,11 +468,8 @@ async fn import(
     let mut rejected = Vec::new();
     let mut first_problem = None;
 
-    for (at, key) in keys.into_iter().enumerate() {
-        let result = match ImportedKey::from_json(key) {
-            Ok(key) => tokens.import_key(key).await,
-            Err(error) => Err(error),
-        };
+    let keys = keys.into_iter().map(ImportedKey::from_json).collect();
+    for (at, result) in import_keys(&tokens, keys).await.into_iter().enumerate() {
         match result {
             Ok(ImportOutcome::New { is_expired }) => {
                 response.imported += 1;

@@ -8,15 +8,16 @@ use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use http::HeaderMap;
+use tokio::time::{Instant, timeout_at};
 
 use crate::serve::Limits;
 use crate::serve::api::rest::endpoint::EndpointRules;
 use crate::serve::api::rest::problem::{self, Problem};
-use crate::serve::api::rest::responses::AuditSubject;
+use crate::serve::api::rest::responses::{AuditSubject, timed_out};
 use crate::serve::base::credential::bearer;
 use crate::serve::base::peer::PeerAddr;
 use crate::serve::base::replies::{no_store, with_challenge};
-use crate::serve::observe::telemetry::requests::traced;
+use crate::serve::observe::telemetry::requests::traced_until;
 
 /// Limits the logging of rejected credentials, for each reason.
 const MAX_LOGS_PER_MINUTE: u32 = 10;
@@ -84,24 +85,20 @@ pub(super) fn require_api_key(
         tokens,
         limits,
     };
-    routes
-        .layer(middleware::from_fn(|request, next| traced("tokens", request, next)))
-        .layer(middleware::from_fn_with_state(guard, admit))
+    routes.layer(middleware::from_fn_with_state(guard, admit))
 }
 
 async fn admit(State(guard): State<ServiceGuard>, request: Request, next: Next) -> Response {
-    let result = tokio::time::timeout(guard.limits.request_timeout, guard.handle(request, next)).await;
-    no_store(result.unwrap_or_else(|_| {
-        let detail = "the request timed out, but the operation may still complete: send the request again";
-        Problem::new(problem::TIMED_OUT, detail).into_response()
-    }))
+    no_store(guard.handle(request, next).await)
 }
 
 impl ServiceGuard {
     async fn handle(&self, mut request: Request, next: Next) -> Response {
-        let (caller, key_id) = match self.caller(request.headers()).await {
-            Ok(caller_and_key) => caller_and_key,
-            Err(error) => return error.into_rejection(&self.mesh, &request),
+        let deadline = Instant::now() + self.limits.request_timeout;
+        let (caller, key_id) = match timeout_at(deadline, self.caller(request.headers())).await {
+            Ok(Ok(caller_and_key)) => caller_and_key,
+            Ok(Err(error)) => return error.into_rejection(&self.mesh, &request),
+            Err(_) => return timed_out(),
         };
         let scopes = self.rules.find(&request).map_or(&[][..], |rule| rule.permission.scopes);
         if let Err(problem) = caller.require_scope(scopes) {
@@ -114,7 +111,7 @@ impl ServiceGuard {
             .map_or_else(String::new, |path| path.as_str().to_owned());
         let action = format!("{} {path}", request.method());
         request.extensions_mut().insert(caller);
-        let response = next.run(request).await;
+        let response = traced_until(deadline, "tokens", request, next, timed_out).await;
 
         // A handler sets `AuditSubject` to what it changed. Refreshing and signing set none, because they are frequent.
         if let Some(AuditSubject(subject)) = response.extensions().get() {

@@ -110,7 +110,8 @@ pub(super) struct CreateRequest {
     /// A human-readable name for the token.
     #[schemars(length(max = 200))]
     label: Option<String>,
-    /// Custom JSON data, at most 4 KiB. For example, a link that confirms an email address can store the address here.
+    /// Custom JSON data, at most 4 KiB and 31 levels deep. For example, a link that confirms an email address can store
+    /// the address here.
     #[serde(default)]
     data: Value,
     /// The token's lifetime in seconds. Default: unlimited for an API key, 90 days for a session, 1 hour for a link,

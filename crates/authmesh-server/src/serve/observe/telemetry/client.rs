@@ -18,7 +18,6 @@ use crate::config::read_certificates;
 use crate::serve::base::problems::TELEMETRY_FAILING;
 use crate::serve::base::reload::{WatchedFile, WatchedFiles};
 
-const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 const MAX_QUOTED_CHARS: usize = 200;
 /// The default port of OTLP over gRPC.
@@ -53,6 +52,13 @@ pub(super) struct CollectorClient {
     /// The node whose list of problems has the failing exports, which the OpenTelemetry SDK does not report.
     mesh: Arc<OnceLock<AuthMesh>>,
     runtime: Handle,
+}
+
+/// Sends the requests of one exporter, each within `timeout`.
+#[derive(Debug, Clone)]
+pub(super) struct ExportClient {
+    pub(super) collector: CollectorClient,
+    pub(super) timeout: Duration,
 }
 
 impl CollectorClient {
@@ -107,8 +113,7 @@ fn build_client(ca_certificates: Option<&str>) -> Result<reqwest::Client, String
     let mut builder = reqwest::Client::builder()
         .user_agent(concat!("authmesh/", env!("CARGO_PKG_VERSION")))
         .redirect(reqwest::redirect::Policy::none())
-        .referer(false)
-        .timeout(TIMEOUT);
+        .referer(false);
     if let Some(pem) = ca_certificates {
         let roots = reqwest::Certificate::from_pem_bundle(pem.as_bytes()).map_err(to_message)?;
         builder = builder.tls_certs_merge(roots);
@@ -117,18 +122,19 @@ fn build_client(ca_certificates: Option<&str>) -> Result<reqwest::Client, String
 }
 
 #[async_trait]
-impl HttpClient for CollectorClient {
+impl HttpClient for ExportClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let http = self.http.read().clone();
-        let mesh = self.mesh.get().cloned();
-        let call = self.runtime.spawn(async move {
+        let http = self.collector.http.read().clone();
+        let mesh = self.collector.mesh.get().cloned();
+        let timeout = self.timeout;
+        let call = self.collector.runtime.spawn(async move {
             // Without the user name, the password and the query, which may be credentials.
             let authority = request.uri().authority().map_or("", |authority| authority.as_str());
             let host = authority.rsplit('@').next().unwrap_or_default();
             let endpoint = format!("{host}{}", request.uri().path());
             let port = request.uri().port_u16();
             let headers = request.headers().clone();
-            let result = send(&http, request).await;
+            let result = send(&http, request, timeout).await;
             let error = match &result {
                 Ok(response) if response.status().is_success() => None,
                 Ok(response) => Some(describe_rejection(response, &headers)),
@@ -143,8 +149,16 @@ impl HttpClient for CollectorClient {
     }
 }
 
-async fn send(http: &reqwest::Client, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-    let reply = async { http.execute(request.try_into()?).await };
+async fn send(
+    http: &reqwest::Client,
+    request: Request<Bytes>,
+    timeout: Duration,
+) -> Result<Response<Bytes>, HttpError> {
+    let reply = async {
+        let mut request = reqwest::Request::try_from(request)?;
+        *request.timeout_mut() = Some(timeout);
+        http.execute(request).await
+    };
     let mut reply = reply.await.map_err(reqwest::Error::without_url)?;
     let mut body = Vec::new();
     while let Some(chunk) = reply.chunk().await? {

@@ -21,7 +21,7 @@ use tokio::sync::oneshot;
 use tracing_subscriber::layer::Layer;
 
 use super::audit::{self, TrailLogger};
-use super::client::{CaFile, CollectorClient};
+use super::client::{CaFile, CollectorClient, ExportClient};
 use super::requests::InboundOnlyPropagator;
 use super::variables::{Signal, Variables};
 use super::{Metrics, ServeError, span_layer};
@@ -43,7 +43,7 @@ pub(crate) struct Exporters {
 
 #[derive(Debug)]
 struct ExportTarget {
-    client: CollectorClient,
+    client: ExportClient,
     endpoint: String,
     headers: HashMap<String, String>,
     resource: Resource,
@@ -127,6 +127,7 @@ impl Exporters {
         };
         let exporter = MetricExporter::builder()
             .with_http()
+            .with_timeout(collector.client.timeout)
             .with_http_client(collector.client.clone())
             .with_headers(collector.headers.clone())
             .with_endpoint(&collector.endpoint)
@@ -221,6 +222,7 @@ impl ExportTarget {
     fn tracer(self, sampler: Sampler) -> Result<SdkTracerProvider, ServeError> {
         let exporter = SpanExporter::builder()
             .with_http()
+            .with_timeout(self.client.timeout)
             .with_http_client(self.client)
             .with_headers(self.headers)
             .with_endpoint(self.endpoint)
@@ -283,7 +285,10 @@ fn find_export_target(
     };
 
     Ok(Some(ExportTarget {
-        client,
+        client: ExportClient {
+            collector: client,
+            timeout: variables.timeout(signal),
+        },
         endpoint,
         headers: variables.headers(signal),
         resource: resource(config, variables),

@@ -9,6 +9,7 @@ use opentelemetry::Context;
 use opentelemetry::propagation::text_map_propagator::FieldIter;
 use opentelemetry::propagation::{Extractor, Injector, TextMapPropagator};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, Span};
 
 use super::SPAN_TARGET;
@@ -52,6 +53,22 @@ pub(crate) fn record_status(span: &Span, status: StatusCode) {
 pub(crate) async fn traced(route: &'static str, request: Request, next: Next) -> Response {
     let span = span(request.method(), route, request.headers());
     let response = next.run(request).instrument(span.clone()).await;
+    record_status(&span, response.status());
+    response
+}
+
+/// Like [`traced`], but responds with `timed_out` at the deadline. A timeout around [`traced`] would end the span without
+/// a status.
+pub(crate) async fn traced_until(
+    deadline: Instant,
+    route: &'static str,
+    request: Request,
+    next: Next,
+    timed_out: fn() -> Response,
+) -> Response {
+    let span = span(request.method(), route, request.headers());
+    let response = timeout_at(deadline, next.run(request)).instrument(span.clone()).await;
+    let response = response.unwrap_or_else(|_| timed_out());
     record_status(&span, response.status());
     response
 }

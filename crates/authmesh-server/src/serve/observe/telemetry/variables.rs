@@ -6,10 +6,13 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use authmesh_core::text;
 use http::Uri;
+use opentelemetry_otlp::OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
 use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
 
@@ -137,6 +140,20 @@ impl<E: Fn(&str) -> Option<String>> Variables<E> {
     pub(super) fn ca_file(&self, signal: Signal) -> Option<(String, PathBuf)> {
         let (name, path) = self.get_for_signal(signal, "CERTIFICATE")?;
         Some((name, path.into()))
+    }
+
+    /// How long a request to the collector may take. The SDK applies the variable only to HTTP clients that it builds.
+    pub(super) fn timeout(&self, signal: Signal) -> Duration {
+        let default = OTEL_EXPORTER_OTLP_TIMEOUT_DEFAULT;
+        let Some((name, value)) = self.get_for_signal(signal, "TIMEOUT") else {
+            return default;
+        };
+        let Ok(millis) = value.parse::<NonZeroU32>() else {
+            let advice = format!("write a positive number of milliseconds. Using {}", default.as_millis());
+            self.warn_unsupported(&name, &value, &advice);
+            return default;
+        };
+        Duration::from_millis(millis.get().into())
     }
 
     pub(super) fn warn_of_client_certificate(&self, signal: Signal) {

@@ -213,6 +213,9 @@ async fn unsupported_features_are_warnings() {
         ("OTEL_EXPORTER_OTLP_METRICS_COMPRESSION", "gzip", 1),
         ("OTEL_EXPORTER_OTLP_COMPRESSION", "none", 0),
         ("OTEL_TRACES_SAMPLER", "jaeger_remote", 1),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "2500", 0),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "0", 1),
+        ("OTEL_EXPORTER_OTLP_METRICS_TIMEOUT", "5s", 1),
     ] {
         let exporters = from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "http://127.0.0.1:9"), (name, value)]);
         let warnings = exporters.warnings().iter();
@@ -241,6 +244,19 @@ async fn an_export_to_a_grpc_port_names_the_port_for_http() {
     let (log, _guard) = CapturedLog::begin();
     export_span(&exporters).await;
     assert!(log.text().contains("usually 4318"), "{}", log.text());
+}
+
+#[tokio::test]
+async fn the_timeout_variable_bounds_a_request_to_the_collector() {
+    let respond_late = async || tokio::time::sleep(Duration::from_secs(3)).await;
+    let url = serve(axum::Router::new().fallback(respond_late)).await;
+    for name in ["OTEL_EXPORTER_OTLP_TIMEOUT", "OTEL_EXPORTER_OTLP_TRACES_TIMEOUT"] {
+        let exporters = Arc::new(from_variables(&[("OTEL_EXPORTER_OTLP_ENDPOINT", &url), (name, "50")]));
+        exporters.report_to(&TestServer::new(&[]).await.mesh);
+        let (log, _guard) = CapturedLog::begin();
+        export_span(&exporters).await;
+        assert!(log.text().contains("timed out"), "{name}: {}", log.text());
+    }
 }
 
 #[tokio::test]

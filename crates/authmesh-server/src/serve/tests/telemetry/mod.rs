@@ -3,5 +3,6 @@
 pub(super) mod collector;
 mod metrics;
 mod mocks;
+mod timeouts;
 mod traces;
 mod trail;

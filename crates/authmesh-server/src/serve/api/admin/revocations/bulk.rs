@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::serve::api::admin::AdminState;
 use crate::serve::api::admin::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, Params};
+use crate::serve::api::rest::lists::CappedList;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
 
@@ -39,7 +40,7 @@ pub(crate) async fn revoke(
     State(app): State<AdminState>,
     Params(BulkQuery { rate, provider }): Params<BulkQuery>,
     Extension(caller): Extension<AdminCaller>,
-    JsonBody(list): JsonBody<Vec<RevokeRequest>>,
+    JsonBody(CappedList(list)): JsonBody<CappedList<RevokeRequest, MAX_BATCH>>,
 ) -> Result<Json<BulkResponse>, Problem> {
     if rate == Some(0) {
         return Err(Problem::new(problem::QUERY, "`rate` must be at least 1"));

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::AdminState;
 use super::auth::access::AdminCaller;
 use crate::serve::api::rest::handler_types::{JsonBody, OneOrMany, Params};
+use crate::serve::api::rest::lists::CappedList;
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::api::revocation_request::{MAX_BATCH, RevokeRequest};
 
@@ -41,7 +42,7 @@ pub(crate) async fn revoke(
     State(app): State<AdminState>,
     Params(query): Params<RevokeQuery>,
     Extension(caller): Extension<AdminCaller>,
-    JsonBody(body): JsonBody<OneOrMany<RevokeRequest>>,
+    JsonBody(body): JsonBody<OneOrMany<RevokeRequest, MAX_BATCH>>,
 ) -> Result<Json<RevokeResponse>, Problem> {
     match body {
         OneOrMany::One(body) => {
@@ -73,7 +74,7 @@ pub(crate) async fn revoke(
                 .ok_or_else(|| Problem::new(problem::INTERNAL, "the revocation returned no receipt"))?;
             Ok(Json(RevokeResponse::One(Box::new(receipt))))
         }
-        OneOrMany::Many(list) => {
+        OneOrMany::Many(CappedList(list)) => {
             if list.len() > MAX_BATCH {
                 return Err(batch_too_large());
             }

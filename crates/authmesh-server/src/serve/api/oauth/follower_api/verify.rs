@@ -16,6 +16,7 @@ use tracing::{Instrument as _, Span};
 
 use super::bad_request;
 use crate::serve::api::oauth::{OAuthState, VerifyResult, claims, log_rejection, timed_out, verify_unavailable};
+use crate::serve::api::rest::lists::capped;
 use crate::serve::base::replies::with_retry_after;
 use crate::serve::observe::telemetry::requests;
 
@@ -31,7 +32,7 @@ const TYPICAL_RESPONSE_BYTES: usize = 1024;
 #[derive(Deserialize)]
 struct VerifyRequest {
     token: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "capped::<MAX_CLAIM_POINTERS, _, _>")]
     claim_pointers: Vec<String>,
     max_age_ms: Option<u64>,
     max_blind_ms: Option<u64>,
@@ -76,17 +77,13 @@ pub(in crate::serve::api::oauth) async fn handle(State(app): State<Arc<OAuthStat
         return pending_response(&call);
     }
 
-    let timeout = timeout_ms.map_or(Duration::MAX, Duration::from_millis);
-    let verification = async {
-        if is_refresh {
-            Box::pin(verify_refresh_token(&app, &call, token, &request.headers)).await
-        } else {
-            app.verify_traced(call.verifier(), token, PATH, &request.headers).await
-        }
+    let (result, span) = if is_refresh {
+        Box::pin(verify_refresh_token(&app, &call, token, &request.headers)).await
+    } else {
+        let max_wait = timeout_ms.map_or(Duration::MAX, Duration::from_millis);
+        app.verify_traced(call.verifier(), token, PATH, &request.headers, max_wait)
+            .await
     };
-    let (result, span) = tokio::time::timeout(timeout, verification)
-        .await
-        .unwrap_or_else(|_| (Err(timed_out()), Span::none()));
 
     let response = match result {
         Ok(Ok(verification)) => body.active_response(&call, &verification),
