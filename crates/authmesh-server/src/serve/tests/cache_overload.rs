@@ -301,7 +301,7 @@ async fn a_client_that_retries_at_once_is_slowed_down() {
     let _puts = writer.fill_queue().await;
     let mut connection = writer.connect().await;
     let began = Instant::now();
-    for _ in 0..100 {
+    for _ in 0..=MAX_PROMPT_REFUSALS {
         assert!(is_busy(send_over(&mut connection, "DELETE", "items/0", CREDENTIAL).await).await);
     }
     assert!(began.elapsed() >= REFUSAL_DELAY);
