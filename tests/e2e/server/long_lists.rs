@@ -31,7 +31,8 @@ async fn a_long_list_is_rejected_with_little_memory() {
         let response = send(request.bearer_auth(ADMIN_TOKEN).body(template.replace("LIST", &list))).await;
 
         response.expect(400, path);
-        let growth = peak_kib(&node) - before;
+        // The kernel updates its counters lazily, so the peak can seem to fall.
+        let growth = peak_kib(&node).saturating_sub(before);
         assert!(growth < MAX_GROWTH_KIB, "{path} {template}: {growth} KiB");
     }
 }
