@@ -58,7 +58,8 @@ impl UserSnapshot {
         let is_in_use = matches!(lock.try_lock(), Err(TryLockError::WouldBlock));
         if is_single {
             if is_in_use {
-                let cause = format!("another running node with this configuration uses {}", folder.display());
+                let sameness = config_file.map_or("without a configuration file", |_| "with this configuration");
+                let cause = format!("another running node {sameness} uses {}", folder.display());
                 return Err(no_storage(&cause));
             }
             check_writable(&folder).map_err(describe)?;
