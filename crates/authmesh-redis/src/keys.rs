@@ -46,6 +46,11 @@ impl Keys {
         self.key(channel, "log")
     }
 
+    /// The hash that names the last server at which a running node has found the log complete.
+    pub(crate) fn stamp(&self, channel: ChannelId) -> String {
+        self.key(channel, "stamp")
+    }
+
     /// The pub/sub channel that carries each new entry of the log.
     pub(crate) fn notification(&self, channel: ChannelId) -> String {
         self.key(channel, "bell")
@@ -205,6 +210,7 @@ mod tests {
         let tag = format!("authmesh:1:blue:{{{}}}:", TAGS[63]);
         for key in [
             keys.log(channel),
+            keys.stamp(channel),
             keys.notification(channel),
             keys.entry(&name),
             keys.counter(&name),

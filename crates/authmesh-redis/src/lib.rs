@@ -125,6 +125,7 @@ mod queue;
 mod reply;
 mod runtime;
 mod scripts;
+mod stamp;
 mod store;
 pub mod survey;
 mod values;

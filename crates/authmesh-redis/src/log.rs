@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 
 use authmesh_core::ports::{
-    BoxFuture, Commit, CommitResponse, Effect, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+    BoxFuture, Commit, CommitResponse, Effect, Log, LogHeads, LogSlice, LogStamp, PortError, StoredRevocation,
+    StoredTable,
 };
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position};
-use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, Position, ServerId};
+use authmesh_proto::log::{LogEntry, MAX_PAYLOAD};
 use authmesh_proto::revocations::{Buckets, Digests, bucket_of_hour};
 use redis::{Cmd, Value};
 
@@ -49,7 +50,7 @@ impl Log for RedisAdapter {
         })
     }
 
-    fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
+    fn heads(&self) -> BoxFuture<'_, Result<LogHeads, PortError>> {
         Box::pin(async move {
             let timeout = self.link().config().response_timeout;
             let reading = self.link().read_heads(self.keys());
@@ -67,8 +68,8 @@ impl Log for RedisAdapter {
             let slice = self.scripts().slice.call().key(self.keys().log(channel));
             let from = format!("{}-{}", from.id.millis, from.id.sequence);
             let slice = slice.arg(from).number(limit);
-            let reply = self.link().read(SlotId::for_channel(channel), &slice).await?.proven()?;
-            parse_slice(channel, reply).ok_or_else(|| unreadable(self.link().peer()))
+            let (reply, server) = self.link().read(SlotId::for_channel(channel), &slice).await?.proven()?;
+            parse_slice(channel, reply, server).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
@@ -145,6 +146,14 @@ impl Log for RedisAdapter {
                 None => Err(PortError::Unavailable(format!("channel {channel} has no log"))),
             }
         })
+    }
+
+    fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>> {
+        Box::pin(self.get_stamp(channel))
+    }
+
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> BoxFuture<'_, Result<(), PortError>> {
+        Box::pin(self.set_stamp(channel, server))
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {
@@ -240,7 +249,8 @@ impl RedisAdapter {
 
         match self.link().read(SlotId::for_channel(channel), &load).await {
             Ok(reply) => {
-                let table = parse_table(channel, reply.value).ok_or_else(|| unreadable(self.link().peer()))?;
+                let table =
+                    parse_table(channel, reply.value, reply.server).ok_or_else(|| unreadable(self.link().peer()))?;
                 Ok((table, reply.probe_error))
             }
             Err(RouteError::Migrating) => self.load_by_key(channel, BucketReads::Always).await,
@@ -260,18 +270,23 @@ impl RedisAdapter {
         }
 
         // Only this read needs a probe: the second read of the head, below, shows that the table has not changed since.
-        let RoutedReply { value, probe_error, .. } = self.link().read(slot, &script.arg([channel.number()])).await?;
+        let RoutedReply {
+            value,
+            probe_error,
+            server,
+            ..
+        } = self.link().read(slot, &script.arg([channel.number()])).await?;
         let [head_before, log_only, bucket_count] = fields(value).ok_or_else(unreadable)?;
         let mut parts = vec![head_before, log_only];
         if number(&bucket_count) == Some(0) {
-            let table = parse_table(channel, Value::Array(parts)).ok_or_else(unreadable)?;
+            let table = parse_table(channel, Value::Array(parts), server).ok_or_else(unreadable)?;
             return Ok((table, probe_error));
         }
 
         let buckets: Vec<Cmd> = keys.buckets(channel).into_iter().map(hgetall).collect();
         parts.extend(self.values().commands(slot, &buckets).await?);
         let head_after = self.values().command(slot, &head_command(&keys.log(channel))).await?;
-        let table = parse_table(channel, Value::Array(parts)).ok_or_else(unreadable)?;
+        let table = parse_table(channel, Value::Array(parts), server).ok_or_else(unreadable)?;
         if table.head != head(channel, head_after).ok_or_else(unreadable)? {
             return Err(PortError::Unavailable(format!(
                 "the revocations of channel {channel} changed while they were read"
@@ -315,7 +330,7 @@ fn check_commit(commit: &Commit) -> Result<(), PortError> {
     }
 }
 
-fn parse_slice(channel: ChannelId, reply: Value) -> Option<LogSlice> {
+fn parse_slice(channel: ChannelId, reply: Value, server: ServerId) -> Option<LogSlice> {
     let [newest, first, entries] = fields(reply)?;
     Some(LogSlice {
         head: head(channel, newest)?,
@@ -325,10 +340,11 @@ fn parse_slice(channel: ChannelId, reply: Value) -> Option<LogSlice> {
             .into_iter()
             .filter_map(|item| item.entry)
             .collect(),
+        server,
     })
 }
 
-fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
+fn parse_table(channel: ChannelId, reply: Value, server: ServerId) -> Option<StoredTable> {
     let mut parts = array(reply)?.into_iter();
     let head = head(channel, parts.next()?)?;
     // The script returns the newest first.
@@ -370,6 +386,7 @@ fn parse_table(channel: ChannelId, reply: Value) -> Option<StoredTable> {
         marks: revocations,
         same: unchanged_buckets,
         bare: log_only,
+        server,
     })
 }
 

@@ -55,7 +55,7 @@ impl Members for RedisAdapter {
             let key = self.keys().members();
             let mut lookup = redis::cmd("HEXISTS");
             lookup.arg(&key).arg(id);
-            let reply = self.link().read_key(SlotId::MEMBERS, &key, &lookup).await?;
+            let (reply, _) = self.link().read_key(SlotId::MEMBERS, &key, &lookup).await?;
             let flag = number(&reply).ok_or_else(|| unreadable(self.link().peer()))?;
             Ok(flag == 1)
         })
@@ -113,7 +113,7 @@ impl Members for RedisAdapter {
             let server = reply.history_id.map_or_else(|| UNKNOWN_HISTORY.to_vec(), Vec::from);
 
             // `proven` fails unless the Redis server is still a primary. A former primary may have a stale list.
-            let members = parse_members(reply.proven()?).ok_or_else(|| unreadable(self.link().peer()))?;
+            let members = parse_members(reply.proven()?.0).ok_or_else(|| unreadable(self.link().peer()))?;
             Ok(Registry { members, server })
         })
     }

@@ -26,6 +26,7 @@ pub(crate) struct Scripts {
     pub(crate) slice: Script,
     pub(crate) load: Script,
     pub(crate) head: Script,
+    pub(crate) stamp: Script,
     // L2.
     pub(crate) lock: Script,
     pub(crate) renew: Script,
@@ -56,6 +57,8 @@ impl Scripts {
             slice: script(&[READS, include_str!("scripts/slice.lua")]),
             load: script(&[READS, LIB, LOG_ONLY_ENTRIES, include_str!("scripts/load.lua")]),
             head: script(&[READS, LIB, LOG_ONLY_ENTRIES, include_str!("scripts/head.lua")]),
+            // `ALLOW_OOM`, because an outdated stamp makes the next node that starts flush the channel.
+            stamp: script(&[ALLOW_OOM, include_str!("scripts/stamp.lua")]),
             lock: script(&[WRITES, LIB, include_str!("scripts/lock.lua")]),
             renew: script(&[WRITES, LIB, include_str!("scripts/renew.lua")]),
             store: script(&[WRITES, LIB, include_str!("scripts/store.lua")]),

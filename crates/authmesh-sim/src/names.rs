@@ -44,6 +44,7 @@ pub(crate) fn session_scope(subject: usize, number: usize) -> ScopeId {
 /// The hash of a cache key. Keys 0 and 1, 2 and 3, and so on share a slot, so they compete for room in its history.
 #[must_use]
 pub(crate) fn key(number: usize, channel: ChannelId) -> EntryName {
+    assert!(number <= usize::from(u8::MAX), "further keys would repeat a name");
     let mut name = [0xee; 32];
     name[0] = channel.number() << 2;
     name[1] = ((number / 2) as u8) << 2;

@@ -78,6 +78,11 @@ async fn every_call(port: &Faulty<Cluster>) -> Vec<(Op, Result<(), PortError>)> 
         (Op::List, ended(port.list().await)),
         (Op::FlushL2, ended(port.flush_l2(channel, NONCE).await)),
         (Op::ReadLogUntil, ended(port.read_until(channel, start, 10).await)),
+        (Op::ReadStamp, ended(port.read_stamp(channel).await)),
+        (
+            Op::WriteStamp,
+            ended(port.write_stamp(channel, authmesh_core::ports::ServerId(1)).await),
+        ),
     ]
 }
 
@@ -119,7 +124,7 @@ async fn a_fault_affects_only_its_method() {
 #[tokio::test]
 async fn only_lose_answer_executes_the_call() {
     let port = cluster();
-    let head = || async { port.inner().heads().await.unwrap()[NAME.slot().channel.index()] };
+    let head = || async { port.inner().heads().await.unwrap().heads[NAME.slot().channel.index()] };
 
     let fails = port.faults().on(Op::Commit).fail();
     assert!(matches!(port.commit(commit()).await, Err(PortError::Unavailable(_))));

@@ -1,7 +1,7 @@
 //! Tests how a channel's log starts a new epoch (`Log::mint`), which is a compare-and-set on its current epoch, and
 //! how it starts a new L2 generation (`Log::flush_l2`).
 
-use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce};
+use authmesh_proto::ident::{ChannelId, Digest, Epoch, Nonce, ServerId};
 use authmesh_proto::log::Payload;
 
 use super::fixture::{channel, entry_name, epoch, invalidation_commit, nonce, revocation, revocation_commit, root};
@@ -17,6 +17,7 @@ pub(super) async fn suite(factory: &dyn ClusterFactory) {
         only_one_of_concurrent_epochs_starts,
         a_flush_changes_only_the_l2_generation,
         a_flush_creates_no_log,
+        a_stamp_is_shared_and_belongs_to_one_channel,
     );
 }
 
@@ -130,4 +131,16 @@ async fn a_flush_creates_no_log(env: TestEnv) {
     let c = channel(25);
     assert!(env.a.log.flush_l2(c, nonce()).await.is_err());
     assert_eq!(env.a.heads().await[c.index()], None);
+}
+
+async fn a_stamp_is_shared_and_belongs_to_one_channel(env: TestEnv) {
+    let stamp_of = async |c| env.b.log.read_stamp(channel(c)).await.expect("the log answers").stamp;
+    assert_eq!(stamp_of(20).await, ServerId::UNKNOWN);
+
+    for server in [ServerId(1), ServerId(u64::MAX)] {
+        let written = env.a.log.write_stamp(channel(20), server).await;
+        written.expect("the log answers");
+        assert_eq!(stamp_of(20).await, server);
+    }
+    assert_eq!(stamp_of(21).await, ServerId::UNKNOWN);
 }

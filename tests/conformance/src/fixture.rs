@@ -112,7 +112,7 @@ impl Peer {
     }
 
     pub(super) async fn heads(&self) -> Vec<Option<Head>> {
-        self.log.heads().await.expect("heads can be read")
+        self.log.heads().await.expect("heads can be read").heads
     }
 
     /// Returns the head of a channel, which must have a log.

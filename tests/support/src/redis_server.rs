@@ -90,6 +90,11 @@ impl RedisServer {
     pub async fn restart(&mut self) {
         // The server would load data from its old folder.
         self.folder = TempDir::new().expect("could not create a folder");
+        self.restart_with_dump().await;
+    }
+
+    /// Like [`RedisServer::restart`], but with the data of the last `SAVE`.
+    pub async fn restart_with_dump(&mut self) {
         self.process = launch(&self.port, &self.folder, &self.arguments)
             .await
             .unwrap_or_else(|error| panic!("{error}"));

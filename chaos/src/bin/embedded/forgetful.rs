@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use authmesh_core::ports::{
-    BoxFuture, Commit, CommitResponse, Effect, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+    BoxFuture, Commit, CommitResponse, Effect, Log, LogHeads, LogSlice, LogStamp, PortError, StoredRevocation,
+    StoredTable,
 };
-use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
-use authmesh_core::proto::log::{Head, LogEntry};
+use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position, ServerId};
+use authmesh_core::proto::log::LogEntry;
 use authmesh_core::proto::revocations::Digests;
 
 /// A commit of a revocation older than this must be a recommit, because the first commit happens at once.
@@ -57,7 +58,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.commit(commit)
     }
 
-    fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
+    fn heads(&self) -> BoxFuture<'_, Result<LogHeads, PortError>> {
         self.0.heads()
     }
 
@@ -98,6 +99,14 @@ impl<L: Log> Log for ForgetfulLog<L> {
 
     fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
         self.0.flush_l2(channel, nonce)
+    }
+
+    fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>> {
+        self.0.read_stamp(channel)
+    }
+
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> BoxFuture<'_, Result<(), PortError>> {
+        self.0.write_stamp(channel, server)
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {

@@ -1,4 +1,4 @@
-//! A new node is spared the invalidations that its load of the logs covers, so it neither misses nor deletes a value.
+//! A new node is not sent the invalidations that the logs have, so it neither misses nor deletes a value.
 
 use std::time::Duration;
 
@@ -89,29 +89,52 @@ async fn a_new_node_repeats_no_invalidation_from_before_redis_was_emptied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_node_is_spared_an_invalidation_from_just_before_a_loss_once_its_origin_has_repeated_it() {
-    let (testbed, [a, _b]) = Testbed::with_sites().await;
-    store(&a, "lost").await;
-    testbed.cluster.wipe();
-    pass(PAST_REPEATS + SETTLED_WITHIN).await;
-
-    let c = testbed.site("c").await;
-    pass(SETTLED_WITHIN).await;
-    assert_eq!(c.mesh.stats().counts.gossip_applied, 0);
-}
-
-/// A deposed primary may have accepted the invalidation after the new log began.
-#[tokio::test(start_paused = true)]
-async fn a_new_node_gets_an_invalidation_from_just_before_a_loss_that_its_origin_cannot_repeat() {
-    let (testbed, [a, _b]) = Testbed::with_sites().await;
+async fn a_new_node_gets_no_invalidation_from_just_before_a_loss() {
+    let (testbed, [a, b]) = Testbed::with_sites().await;
     store(&a, "lost").await;
     a.mesh.leave().await;
     testbed.cluster.wipe();
-    pass(PAST_REPEATS + SETTLED_WITHIN).await;
+    pass(SETTLED_WITHIN).await;
+    store(&b, "kept").await;
+    pass(SETTLED_WITHIN).await;
 
     let c = testbed.site("c").await;
+    assert_value_survives(&c).await;
+    assert_eq!(c.mesh.stats().counts.gossip_applied, 0);
+}
+
+/// Stores a value, perhaps removes it, and stops the only node.
+async fn stopped_cluster(removes: bool) -> Testbed {
+    let testbed = Testbed::new();
+    let writer = node("writer", &testbed.cluster, &testbed.issuer).await;
+    cache(&writer)
+        .insert(KEY, CacheValue::new("kept".to_owned()))
+        .await
+        .unwrap();
     pass(SETTLED_WITHIN).await;
-    assert_eq!(c.mesh.stats().counts.gossip_applied, 1);
+    if removes {
+        cache(&writer).remove(KEY).await.unwrap();
+    }
+    writer.leave().await;
+    testbed
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_node_after_a_power_cut_serves_no_removed_value() {
+    let testbed = stopped_cluster(true).await;
+    testbed.cluster.lose_newest(entry(SPACE, KEY).slot().channel, 1);
+    let first = node("first", &testbed.cluster, &testbed.issuer).await;
+    for _ in 0..10 {
+        assert_eq!(cache(&first).get(KEY).await, None);
+        pass(Duration::from_secs(1)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_first_node_at_the_same_redis_finds_its_values() {
+    let testbed = stopped_cluster(false).await;
+    let first = node("first", &testbed.cluster, &testbed.issuer).await;
+    assert!(cache(&first).get(KEY).await.is_some());
 }
 
 /// Returns the new node, which was spared the old one's invalidations.
@@ -249,9 +272,8 @@ async fn a_failed_load_does_not_delay_the_full_sync() {
     assert!(started.elapsed() < Duration::from_secs(2), "{:?}", started.elapsed());
 }
 
-/// A failed load has the same effect as members of an older release.
 #[tokio::test(start_paused = true)]
-async fn a_new_node_that_was_sent_old_invalidations_stores_a_value_of_their_key() {
+async fn a_new_node_that_has_synced_before_its_load_stores_a_value() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
     store(&a, "old").await;
     pass(SETTLED_WITHIN).await;
@@ -263,10 +285,7 @@ async fn a_new_node_that_was_sent_old_invalidations_stores_a_value_of_their_key(
         builder
     });
     let c = c.await;
-    until("c has synced", || {
-        c.mesh.stats().counts.gossip_applied > 0 && c.is_coherent()
-    })
-    .await;
+    until("c has synced", || c.is_coherent()).await;
     let value = CacheValue::new("new".to_owned());
     let outcome = insert_with_outcome(&cache(&c.mesh), KEY.as_bytes(), value).await;
     assert_eq!(outcome, Ok(InsertOutcome::Stored));

@@ -54,7 +54,7 @@ fn made(mesh: &AuthMesh) -> u64 {
 
 /// The root digest of every channel's revocations, as the cluster stores them.
 async fn roots(cluster: &Cluster) -> Vec<Digest> {
-    let heads = cluster.heads().await.unwrap();
+    let heads = cluster.heads().await.unwrap().heads;
     heads.into_iter().map(|head| head.unwrap().root).collect()
 }
 

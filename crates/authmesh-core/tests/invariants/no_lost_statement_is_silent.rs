@@ -326,7 +326,7 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
     loads.wait_for_held(1).await;
     commits.lift();
     eventually("the log has both", || async {
-        let heads = authmesh_core::ports::Log::heads(&cluster).await.unwrap();
+        let heads = authmesh_core::ports::Log::heads(&cluster).await.unwrap().heads;
         heads.iter().flatten().count() == 2
     })
     .await;
@@ -337,7 +337,7 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
         CommitState::Committed
     );
     assert!(with_deadline("the drop", removed).await.unwrap());
-    assert_eq!(a.stats().outbox, 0);
+    until("the flushes have ended", || a.stats().outbox == 0).await;
     // The key can be shared through L2 again.
     load(&a, "key", "new").await;
     let b = node("b", &cluster, &issuer).await;

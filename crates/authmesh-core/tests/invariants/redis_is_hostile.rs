@@ -169,7 +169,7 @@ async fn a_forged_statement_costs_only_its_channel() {
     // Random bytes, an altered statement, a genuine one in a foreign channel, and a single byte.
     assert_ne!(channel, subject(&issuer, "bob").slot().channel);
     for (n, forged) in [vec![0xa5; 120], altered, genuine, vec![0]].into_iter().enumerate() {
-        let head = async || cluster.heads().await.unwrap()[channel.index()].unwrap();
+        let head = async || cluster.heads().await.unwrap().heads[channel.index()].unwrap();
         let before = head().await;
         // Either node may see it first.
         let counted = || a.stats().counts.unopened + b.stats().counts.unopened;

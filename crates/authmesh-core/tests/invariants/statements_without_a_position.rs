@@ -97,14 +97,15 @@ async fn members_do_not_wait_for_a_dead_origins_backlog() {
     assert_eq!([&b, &c].map(unpositioned), [0, 0]);
 }
 
-/// Starts a node whose first loads fail, so that its full syncs omit nothing. Returns when it has loaded the logs.
-async fn joiner_with_late_load(testbed: &Testbed) -> Site {
+/// Starts a node that gets the statements of `writes` only by gossip. Returns when it has loaded the logs after them.
+async fn joiner_with_late_load(testbed: &Testbed, writes: impl AsyncFnOnce()) -> Site {
     let joiner = testbed.site_with("c", |builder, wire| {
         wire.faults().on(Op::Load).fail();
         builder
     });
     let joiner = joiner.await;
     until("c has synced", || joiner.is_coherent()).await;
+    writes().await;
     joiner.wire.faults().clear();
     until("c has loaded the logs", || {
         joiner.mesh.health().gossip.unwrap().coherent_by_redis
@@ -113,19 +114,20 @@ async fn joiner_with_late_load(testbed: &Testbed) -> Site {
     joiner
 }
 
-/// This joiner receives every recent statement. If it committed them once more, each would invalidate on every node what
-/// was stored since.
+/// If the joiner committed the statements once more, each would invalidate on every node what was stored since.
 #[tokio::test(start_paused = true)]
 async fn a_joiner_commits_nothing_that_the_log_has() {
     let (testbed, [a, b]) = Testbed::with_sites().await;
     let users = ["alice", "bob", "carol", "dave"];
-    for user in users {
-        a.mesh.revoke(Subject::new(testbed.issuer.url(), user)).await.unwrap();
-        assert!(cache(&b.mesh).remove(user).await.unwrap());
-    }
-    assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
+    let writes = async || {
+        for user in users {
+            a.mesh.revoke(Subject::new(testbed.issuer.url(), user)).await.unwrap();
+            assert!(cache(&b.mesh).remove(user).await.unwrap());
+        }
+        assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
+    };
 
-    let c = joiner_with_late_load(&testbed).await;
+    let c = joiner_with_late_load(&testbed, writes).await;
     until("c has received everything", || {
         c.mesh.stats().counts.gossip_applied == 2 * users.len() as u64
     })
@@ -140,9 +142,8 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
 async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
     for empty_reads in 0..3 {
         let (testbed, [a, _b]) = Testbed::with_sites().await;
-        assert!(cache(&a.mesh).remove(KEY).await.unwrap());
-
-        let c = joiner_with_late_load(&testbed).await;
+        let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+        let c = joiner_with_late_load(&testbed, write).await;
         let reads_before = c.wire.faults().calls(Op::ReadLog);
         // The IDs of this log do not follow the time, so an empty read stands for a statement that is further back.
         c.wire.faults().on(Op::ReadLog).times(empty_reads).alter(|_, reply| {
@@ -161,9 +162,8 @@ async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
 #[tokio::test(start_paused = true)]
 async fn a_joiner_repeats_a_failed_search() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    assert!(cache(&a.mesh).remove(KEY).await.unwrap());
-
-    let c = joiner_with_late_load(&testbed).await;
+    let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+    let c = joiner_with_late_load(&testbed, write).await;
     assert_eq!(unpositioned(&c), 1);
     c.wire.faults().on(Op::ReadLog).times(1).fail();
     pass(Duration::from_secs(10)).await;
@@ -172,22 +172,18 @@ async fn a_joiner_repeats_a_failed_search() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_joined_during_an_outage_searches_the_log_afterwards() {
+async fn a_node_that_loads_long_after_its_start_searches_the_log_before_it_commits() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    for _ in 0..20 {
-        assert!(cache(&a.mesh).remove(KEY).await.unwrap());
-    }
+    let writes = async || {
+        for _ in 0..20 {
+            assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+        }
+        pass(Duration::from_secs(30)).await;
+    };
 
-    testbed.cluster.set_available(false);
-    let c = testbed.site("c").await;
-    pass(Duration::from_secs(30)).await;
-    // Redis returns just after a retry, because one that is due before the search would be committed.
-    c.wire.faults().next_completion(Op::Commit).await;
-    let failed_commits = c.wire.faults().calls(Op::Commit);
-    testbed.cluster.set_available(true);
-
+    let c = joiner_with_late_load(&testbed, writes).await;
     until("the log has all of it", || unpositioned(&c) == 0).await;
-    assert_eq!(c.wire.faults().calls(Op::Commit), failed_commits);
+    assert_eq!(c.wire.faults().calls(Op::Commit), 0);
 }
 
 /// A node misses a loss of all data, and an invalidation in the new epoch. Returns whether it then commits anything.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use authmesh_proto::fill::HoldOutcome;
-use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position};
+use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Position, ServerId};
 use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::record::{Content, Holder, MAX_HOLDERS, Stored};
 use authmesh_proto::revocations::{BUCKETS, Buckets, Digests, bucket_of_hour};
@@ -54,12 +54,16 @@ pub(super) struct Channel {
     /// Whether the channel belongs to a node without a cluster. There is no failover to simulate, and the node already
     /// has all revocations, so the table stays empty.
     pub(super) is_single_node: bool,
+    /// Changes with each simulated failover.
+    pub(super) server: ServerId,
+    pub(super) stamp: ServerId,
 }
 
 impl Channel {
     pub(super) fn new(is_single_node: bool) -> Self {
         Self {
             is_single_node,
+            server: ServerId(1),
             ..Self::default()
         }
     }
@@ -159,6 +163,7 @@ impl Channel {
 
     /// Simulates a failover to a replica that lacks the newest `entries` of the log.
     pub(super) fn lose_newest(&mut self, entries: usize) {
+        self.server.0 += 1;
         for _ in 0..entries {
             let (Some(_), Some(undo)) = (self.log.pop_back(), self.undo.pop_back()) else {
                 break;
@@ -188,6 +193,7 @@ impl Channel {
             head: self.head(),
             first: self.log.front().map(|entry| entry.head.position),
             entries: entries.take(limit).cloned().collect(),
+            server: self.server,
         }
     }
 
@@ -209,6 +215,7 @@ impl Channel {
             marks: Vec::new(),
             same: same_buckets,
             bare: Vec::new(),
+            server: self.server,
         }
     }
 
@@ -239,6 +246,7 @@ impl Channel {
             head: self.head(),
             marks: revocations.cloned().collect(),
             same: same_buckets,
+            server: self.server,
             bare: self
                 .log
                 .iter()

@@ -17,8 +17,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, StreamId};
-use authmesh_proto::log::{Head, LogEntry, MAX_PAYLOAD, Payload};
+use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, ServerId, StreamId};
+use authmesh_proto::log::{LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::revocations::Digests;
 use authmesh_proto::time::Moment;
 use parking_lot::{Mutex, MutexGuard};
@@ -30,8 +30,9 @@ use self::channel::Channel;
 use self::values::Values;
 use crate::clock::SystemClock;
 use crate::ports::{
-    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, CommitResponse, HoldOutcome, LeaseOutcome, Log, LogSlice,
-    MAX_STATS_BYTES, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation, StoredTable,
+    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, CommitResponse, HoldOutcome, LeaseOutcome, Log, LogHeads,
+    LogSlice, LogStamp, MAX_STATS_BYTES, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation,
+    StoredTable,
 };
 
 pub use fixed::FixedKeys;
@@ -387,9 +388,11 @@ impl Log for Cluster {
         ready(self.apply_commit(commit))
     }
 
-    fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
-        let state = self.writable();
-        ready(state.map(|state| state.channels.iter().map(Channel::head).collect()))
+    fn heads(&self) -> BoxFuture<'_, Result<LogHeads, PortError>> {
+        ready(self.writable().map(|state| LogHeads {
+            heads: state.channels.iter().map(Channel::head).collect(),
+            servers: state.channels.iter().map(|channel| channel.server).collect(),
+        }))
     }
 
     fn read(&self, channel: ChannelId, from: Position, limit: usize) -> BoxFuture<'_, Result<LogSlice, PortError>> {
@@ -446,6 +449,18 @@ impl Log for Cluster {
 
     fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
         ready(self.apply_flush(channel, nonce).map(|()| true))
+    }
+
+    fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>> {
+        ready(self.writable().map(|state| {
+            let Channel { stamp, server, .. } = state.channels[channel.index()];
+            LogStamp { stamp, server }
+        }))
+    }
+
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> BoxFuture<'_, Result<(), PortError>> {
+        let state = self.writable();
+        ready(state.map(|mut state| state.channels[channel.index()].stamp = server))
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {

@@ -52,11 +52,11 @@ async fn lost_entries_are_undone() {
     let channel = name(0).slot().channel;
     cluster.lose_newest(channel, 1);
     assert_eq!(values().await, [None, Some(vec![5])]);
-    let head = cluster.heads().await.unwrap()[0].unwrap();
+    let head = cluster.heads().await.unwrap().heads[0].unwrap();
     assert_eq!(head.position.nonce, Nonce([2; 16]));
     cluster.lose_newest(channel, 100);
     assert_eq!(value(&cluster, name(1)).await, Some(vec![5]));
-    assert_eq!(cluster.heads().await.unwrap()[0], None);
+    assert_eq!(cluster.heads().await.unwrap().heads[0], None);
 }
 
 #[tokio::test]
@@ -142,7 +142,7 @@ async fn the_limit_of_values_does_not_affect_logs() {
     };
     let cluster = Cluster::with(limits, Arc::new(SystemClock));
     cluster.commit(invalidation(name(0), 1)).await.unwrap();
-    let head = cluster.heads().await.unwrap()[0];
+    let head = cluster.heads().await.unwrap().heads[0];
     for n in 1..=100 {
         fill(&cluster, name(n)).await;
         cluster.increment(name(n), 1, TTL).await.unwrap();
@@ -154,7 +154,7 @@ async fn the_limit_of_values_does_not_affect_logs() {
         .map(|channel| channel.values.len())
         .sum();
     assert!(count <= 10, "{count}");
-    assert_eq!(cluster.heads().await.unwrap()[0], head);
+    assert_eq!(cluster.heads().await.unwrap().heads[0], head);
 }
 
 #[tokio::test]

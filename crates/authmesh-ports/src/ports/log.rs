@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position, ServerId};
 use authmesh_proto::log::{Head, LogEntry};
 pub use authmesh_proto::revocations::StoredRevocation;
 use authmesh_proto::revocations::{Buckets, Digests};
@@ -55,11 +55,11 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// invalidation; for a revocation, the result is [`PortError::Partly`].
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<CommitResponse, PortError>>;
 
-    /// The heads of all 64 channels, in order; `None` for a channel without a log.
+    /// The heads of all 64 channels.
     ///
     /// # Errors
     /// When any head could not be read.
-    fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>>;
+    fn heads(&self) -> BoxFuture<'_, Result<LogHeads, PortError>>;
 
     /// The entries from `from` on (those whose stream ID is not less), oldest first, at most `limit` of them.
     ///
@@ -128,6 +128,19 @@ pub trait Log: fmt::Debug + Send + Sync {
     fn flush_l2(&self, _channel: ChannelId, _nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
         Box::pin(std::future::ready(Ok(false)))
     }
+
+    /// Reads the stamp beside a channel's log, from a primary. A stamp that the store forbids counts as missing.
+    ///
+    /// # Errors
+    /// When the stamp could not be read.
+    fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>>;
+
+    /// Writes the stamp beside a channel's log, also if the store is full. It says that a running node has found the log
+    /// complete at `server`.
+    ///
+    /// # Errors
+    /// [`PortError`]. The node does not try again after [`PortError::Refused`].
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> BoxFuture<'_, Result<(), PortError>>;
 
     /// Why no new connection to the store can be opened while the open ones work, for the node's list of problems. It
     /// must not block. Default: `None`.
@@ -214,6 +227,24 @@ pub struct CommitResponse {
     pub replicas: u32,
 }
 
+/// The last entries of all logs, in the order of the channels.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogHeads {
+    /// `None` for a channel without a log.
+    pub heads: Vec<Option<Head>>,
+    /// The server from which each head was read.
+    pub servers: Vec<ServerId>,
+}
+
+/// The result of [`Log::read_stamp`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogStamp {
+    /// The server that the stamp names, or [`ServerId::UNKNOWN`] without a stamp.
+    pub stamp: ServerId,
+    /// The server that has responded.
+    pub server: ServerId,
+}
+
 /// A part of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogSlice {
@@ -223,6 +254,8 @@ pub struct LogSlice {
     pub first: Option<Position>,
     /// The requested entries.
     pub entries: Vec<LogEntry>,
+    /// The server that has responded.
+    pub server: ServerId,
 }
 
 /// A channel's revocation table, read atomically.
@@ -237,4 +270,6 @@ pub struct StoredTable {
     pub same: Buckets,
     /// Recent log-only entries that carry a statement. Their revocations may not be in the table and its digest yet.
     pub bare: Vec<LogEntry>,
+    /// The server that has responded.
+    pub server: ServerId,
 }

@@ -46,7 +46,7 @@ mod tokens;
 pub use authmesh_proto::crypto::OpenError;
 pub use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
 pub use authmesh_proto::gossip::Seeds as GossipSeeds;
-pub use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position};
+pub use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ServerId};
 pub use authmesh_proto::log::{Head, LogEntry};
 pub use authmesh_proto::revocations::{Buckets, Digests};
 pub use authmesh_proto::time::{Moment, Now, Unix};
@@ -58,7 +58,7 @@ pub use gossip::{
 };
 pub use key_store::KeyStore;
 pub use keys::{FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
-pub use log::{Commit, CommitResponse, Effect, Log, LogSlice, StoredRevocation, StoredTable};
+pub use log::{Commit, CommitResponse, Effect, Log, LogHeads, LogSlice, LogStamp, StoredRevocation, StoredTable};
 pub use members::{MAX_STATS_BYTES, MemberEntry, Members, Registry};
 pub use store::{Store, StoreRead};
 pub use tokens::{ActiveToken, TokenSource, TokenState};

@@ -39,8 +39,12 @@ fn commit(counter: u64, has_log_only_entry: bool) -> Action {
 
 /// A statement whose first attempt is in progress.
 fn started() -> (Commits, StatementId) {
+    started_as(StatementClass::DataInvalidation)
+}
+
+fn started_as(class: StatementClass) -> (Commits, StatementId) {
     let mut commits = Commits::new(CommitConfig::default());
-    commits.handle(ms(0), Input::Created(statement(1), StatementClass::DataInvalidation));
+    commits.handle(ms(0), Input::Created(statement(1), class));
     assert_eq!(drain(&mut commits), vec![commit(1, false)]);
     (commits, statement(1).id)
 }
@@ -187,8 +191,8 @@ fn finish(commits: &mut Commits, id: StatementId, at: u64) {
 }
 
 #[test]
-fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
-    let (mut commits, id) = started();
+fn a_verdict_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
+    let (mut commits, id) = started_as(StatementClass::VerdictInvalidation);
     finish(&mut commits, id, 1);
     drain(&mut commits);
     commits.handle(ms(59_000), Input::Adopted(id.channel, Continuity::Lost));
@@ -210,7 +214,7 @@ fn an_invalidation_accepted_by_a_deposed_primary_is_recommitted() {
 
 #[test]
 fn adopting_a_log_repeats_no_invalidation_of_another_channel() {
-    let (mut commits, id) = started();
+    let (mut commits, id) = started_as(StatementClass::VerdictInvalidation);
     finish(&mut commits, id, 1);
     drain(&mut commits);
     commits.handle(ms(2), Input::Adopted(ChannelId::new(63).unwrap(), Continuity::Lost));
@@ -236,10 +240,10 @@ fn adopt_after_three(class: StatementClass, at: u64, continuity: Continuity) -> 
 }
 
 #[test]
-fn forgotten_data_invalidations_need_a_flush() {
+fn a_data_key_is_not_repeated_because_a_flush_replaces_it() {
     assert_eq!(
         adopt_after_three(StatementClass::DataInvalidation, 9, Continuity::Lost),
-        [commit(2, false), commit(3, false), Action::Forgotten(TARGET)]
+        []
     );
 }
 
@@ -582,7 +586,7 @@ fn repeating_many() -> Commits {
     for counter in 1..1_000 {
         commits.handle(
             ms(0),
-            Input::Created(statement(counter), StatementClass::DataInvalidation),
+            Input::Created(statement(counter), StatementClass::VerdictInvalidation),
         );
         finish(&mut commits, statement(counter).id, 0);
     }

@@ -124,11 +124,12 @@ pub(crate) struct DisabledRules(&'static [Control]);
 
 impl SafetyRules for DisabledRules {
     fn on(&self, rule: SafetyRule) -> bool {
-        // Registrations, receipts and starts are not searched.
+        // Registrations, receipts, starts and deposed primaries are not searched.
         let is_searched = !matches!(
             rule,
             SafetyRule::ProofsOfMembers
-                | SafetyRule::LoadBeforeSync
+                | SafetyRule::CheckStamps
+                | SafetyRule::FlushAfterLoss
                 | SafetyRule::AwaitMembers
                 | SafetyRule::MarkerForWriteBacks
                 | SafetyRule::MarkerForOpenSlots

@@ -4,7 +4,7 @@ use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use authmesh_proto::fill::Place;
-use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, StreamId};
+use authmesh_proto::ident::{Digest, Epoch, Nonce, Position, ServerId, StreamId};
 use authmesh_proto::log::Head;
 use authmesh_proto::log_reader::{OpenedEntry, OpenedPayload, Slice};
 use authmesh_proto::node::{CallResult, Heads, Table};
@@ -185,6 +185,7 @@ impl World<'_> {
                 let heads = self.logs.iter().zip(done).map(|(log, end)| Some(log.entry(end).head));
                 CallResult::Heads(Some(Heads {
                     heads: heads.take(self.scenario.channels()).collect(),
+                    servers: Vec::new(),
                     registered: true,
                 }))
             }
@@ -212,6 +213,7 @@ impl World<'_> {
                     head: Some(head),
                     first: Some(first),
                     entries: entries.into_iter().map(|at| self.opened(c, at)).collect(),
+                    server: ServerId::UNKNOWN,
                 })
             }
             Call::Table(c) => {

@@ -242,6 +242,7 @@ impl<'a> World<'a> {
             node::Call::History(..) => return self.handle(n, Input::CallEnded(id, None)),
             // This log has no log-only entries, so the node starts an epoch instead.
             node::Call::Flush(..) => return self.handle(n, Input::CallEnded(id, Some(CallResult::Unsupported))),
+            node::Call::ReadStamp(_) | node::Call::WriteStamp(..) => unreachable!("starts are not searched"),
             node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishMarker | node::Call::Writers => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));
             }
@@ -352,11 +353,12 @@ impl<'a> World<'a> {
             let known = |c| self.nodes[n].machine.log_reader().watermark(channel(c));
             let mut heads: Vec<_> = (0..self.scenario.channels()).map(known).collect();
             heads[c] = Some(self.logs[c].head());
-            let registered = true;
-            self.handle(
-                n,
-                Input::CallEnded(id, Some(CallResult::Heads(Some(Heads { heads, registered })))),
-            );
+            let heads = Heads {
+                heads,
+                servers: Vec::new(),
+                registered: true,
+            };
+            self.handle(n, Input::CallEnded(id, Some(CallResult::Heads(Some(heads)))));
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use authmesh_core::ports::PortError;
-use authmesh_proto::ident::{CHANNELS, ChannelId};
+use authmesh_core::ports::{LogHeads, PortError};
+use authmesh_proto::ident::{CHANNELS, ChannelId, ServerId};
 use authmesh_proto::log::Head;
 use redis::Cmd;
 use tokio::task::JoinSet;
@@ -15,8 +15,8 @@ use crate::error::CallError;
 use crate::keys::Keys;
 use crate::reply::{head, unreadable};
 
-/// Channels with their heads. `None`: the channel has no log.
-type ChannelHeads = Vec<(ChannelId, Option<Head>)>;
+/// Channels with their heads, and the server of each read. `None`: the channel has no log.
+pub(super) type ChannelHeads = Vec<(ChannelId, Option<Head>, ServerId)>;
 
 pub(crate) fn head_command(log: &str) -> Cmd {
     let mut command = redis::cmd("XREVRANGE");
@@ -27,7 +27,7 @@ pub(crate) fn head_command(log: &str) -> Cmd {
 impl Link {
     /// Reads all heads, in the order of the channels. All primaries are read concurrently, each after a probe that it
     /// still accepts writes. Fails as a whole if any read or probe fails.
-    pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<Vec<Option<Head>>, PortError> {
+    pub(crate) async fn read_heads(&self, keys: &Keys) -> Result<LogHeads, PortError> {
         let slot_map = self.map().await?;
         let mut by_server: BTreeMap<&Address, Vec<ChannelId>> = BTreeMap::new();
         for channel in ChannelId::all() {
@@ -53,8 +53,9 @@ impl Link {
             return Err(unreadable(self.peer()));
         }
 
-        heads.sort_unstable_by_key(|(channel, _)| *channel);
-        Ok(heads.into_iter().map(|(_, head)| head).collect())
+        heads.sort_unstable_by_key(|(channel, ..)| *channel);
+        let (heads, servers) = heads.into_iter().map(|(_, head, server)| (head, server)).unzip();
+        Ok(LogHeads { heads, servers })
     }
 
     /// Takes what heads it can from the client-side cache (`CLIENT TRACKING`), and reads the others in one pipeline.
@@ -68,7 +69,7 @@ impl Link {
             .read_tracked_heads(keys, &channels)
             .await
             .map_err(|failure| self.handle_failure(failure))?;
-        channels.retain(|channel| heads.iter().all(|(tracked, _)| tracked != channel));
+        channels.retain(|channel| heads.iter().all(|(tracked, ..)| tracked != channel));
         let Some(&first) = channels.first() else {
             return Ok(heads);
         };
@@ -89,16 +90,17 @@ impl Link {
 
         let replies = replies.into_iter().skip(commands.len() - logs.len());
         for ((reply, channel), log) in replies.zip(channels).zip(logs) {
-            let reply = match (reply, &probe) {
+            let (reply, server_id) = match (reply, &probe) {
                 (Err(CallError::Failed(failure)), _) => return Err(self.handle_failure(failure)),
-                (Ok(reply), ProbeOutcome::Passed { .. }) => reply,
+                (Ok(reply), ProbeOutcome::Passed { .. }) => (reply, server.server_id(&probe)),
                 // The log's slot is migrating, or the probe's slot has just moved. Read again, with a new probe.
                 _ => {
                     let slot = SlotId::for_channel(channel);
                     self.read_key(slot, &log, &head_command(&log)).await?
                 }
             };
-            heads.push((channel, head(channel, reply).ok_or_else(|| unreadable(self.peer()))?));
+            let head = head(channel, reply).ok_or_else(|| unreadable(self.peer()))?;
+            heads.push((channel, head, server_id));
         }
 
         server.start_tracking(keys, first);

@@ -10,6 +10,7 @@
 use std::hash::{BuildHasher as _, RandomState};
 
 use authmesh_core::ports::PortError;
+use authmesh_proto::ident::ServerId;
 use redis::Value;
 use tokio::task::JoinSet;
 
@@ -79,6 +80,32 @@ impl RedisServer {
 
     pub(super) fn leads_only_to(&self, process: RunId) -> bool {
         *self.address_sample().lock() == AddressSample::unanimous(process)
+    }
+
+    fn has_several_processes(&self) -> bool {
+        matches!(
+            *self.address_sample().lock(),
+            AddressSample::OnePrimary {
+                has_several_processes: true,
+                ..
+            }
+        )
+    }
+
+    /// The ID of the server that has passed a probe. It is unknown behind several proxies, which may each report their
+    /// own. `run_id` cannot stand in for `master_replid`, because a hosted service may keep it in a failover.
+    pub(super) fn server_id(&self, probe: &ProbeOutcome) -> ServerId {
+        match probe {
+            ProbeOutcome::Passed {
+                replication_id: Some(id),
+                ..
+            } if !self.has_several_processes() => {
+                let mut random_bits = [0; 8];
+                hex::decode_to_slice(&id[..16], &mut random_bits)
+                    .map_or(ServerId::UNKNOWN, |()| ServerId(u64::from_be_bytes(random_bits)))
+            }
+            _ => ServerId::UNKNOWN,
+        }
     }
 
     /// Takes over the result of a poll, so that the first connection needs no sample of its own.
@@ -168,14 +195,7 @@ impl RedisServer {
         shared: &SharedConnection,
         replication_id: Option<ReplicationId>,
     ) -> Result<(), PortError> {
-        let may_vary = matches!(
-            *self.address_sample().lock(),
-            AddressSample::OnePrimary {
-                has_several_processes: true,
-                ..
-            }
-        );
-        if may_vary || replication_id == shared.facts.replication_id {
+        if self.has_several_processes() || replication_id == shared.facts.replication_id {
             return Ok(());
         }
         let info = self.read_info(&shared.connection.redis, "server").await?;

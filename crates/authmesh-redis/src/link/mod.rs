@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use authmesh_core::ports::PortError;
+use authmesh_proto::ident::ServerId;
 use parking_lot::Mutex;
 use redis::{Cmd, Value};
 use tokio::sync::watch;
@@ -129,6 +130,7 @@ impl Request<'_> {
             is_importing,
             probe_error: None,
             history_id: None,
+            server: ServerId::UNKNOWN,
         })
     }
 }
@@ -143,12 +145,14 @@ pub(crate) struct RoutedReply {
     pub(crate) probe_error: Option<PortError>,
     /// After a probe: the server's `master_replid`, or else its `run_id`. A change means that writes may have been lost.
     pub(crate) history_id: Option<ReplicationId>,
+    /// Known only after a probe.
+    pub(crate) server: ServerId,
 }
 
 impl RoutedReply {
-    /// The value, if it proves that the node is current.
-    pub(crate) fn proven(self) -> Result<Value, PortError> {
-        self.probe_error.map_or(Ok(self.value), Err)
+    /// The value and its server, if they prove that the node is current.
+    pub(crate) fn proven(self) -> Result<(Value, ServerId), PortError> {
+        self.probe_error.map_or(Ok((self.value, self.server)), Err)
     }
 }
 
@@ -295,6 +299,7 @@ impl Link {
                 is_importing,
                 probe_error: None,
                 history_id: None,
+                server: ServerId::UNKNOWN,
             })),
             Err(CallError::Failed(failure)) => Err(self.handle_failure(failure)),
             Err(CallError::Moved(_) | CallError::Ask(_) | CallError::TryAgain | CallError::NoScript) => Ok(None),
@@ -307,7 +312,12 @@ impl Link {
     }
 
     /// Runs a read-only command on `key` after a primary probe. Fails if the probe does.
-    pub(crate) async fn read_key(&self, slot: SlotId, key: &str, command: &Cmd) -> Result<Value, PortError> {
+    pub(crate) async fn read_key(
+        &self,
+        slot: SlotId,
+        key: &str,
+        command: &Cmd,
+    ) -> Result<(Value, ServerId), PortError> {
         self.route(slot, Request::ReadKey(key, command)).await?.proven()
     }
 

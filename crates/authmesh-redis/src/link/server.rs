@@ -366,6 +366,7 @@ impl RedisServer {
             .pop()
             .ok_or_else(|| PortError::Unknown(format!("{} sent no reply", self.peer())))??;
 
+        let server = self.server_id(&probe);
         let (history_id, probe_error) = match probe {
             ProbeOutcome::Passed { replication_id, .. } => (replication_id.or(run_id), None),
             ProbeOutcome::Refused { error, .. } => (None, Some(error)),
@@ -380,6 +381,7 @@ impl RedisServer {
             is_importing,
             probe_error,
             history_id,
+            server,
         })
     }
 

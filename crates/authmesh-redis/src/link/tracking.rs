@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use redis::{Pipeline, Value};
 use tokio::time::Instant;
 
-use super::heads::head_command;
+use super::heads::{ChannelHeads, head_command};
 use super::probe::{self, ProbeOutcome};
 use super::server::{CommandConnection, RedisServer, Replies, SharedConnection};
 use crate::check::{self, ReplicationId, RunId};
@@ -233,7 +233,7 @@ impl RedisServer {
         &self,
         keys: &Keys,
         channels: &[ChannelId],
-    ) -> Result<Vec<(ChannelId, Option<Head>)>, Failure> {
+    ) -> Result<ChannelHeads, Failure> {
         let shared = self.shared_connection().await?;
         let (Some(tracker), Some(first)) = (self.tracker(&shared), channels.first()) else {
             return Ok(Vec::new());
@@ -295,6 +295,7 @@ impl RedisServer {
         }
         self.record_probe(&shared, &probe);
 
+        let server = self.server_id(&probe);
         let mut heads = Vec::with_capacity(channels.len());
         for group in groups {
             let uncached = group.iter().filter(is_uncached).count();
@@ -310,7 +311,7 @@ impl RedisServer {
                         .filter(|_| is_served)
                         .and_then(|reply| tracker.store(*channel, before.version, reply)),
                 };
-                heads.extend(head.filter(|_| is_served).map(|head| (*channel, head)));
+                heads.extend(head.filter(|_| is_served).map(|head| (*channel, head, server)));
             }
         }
         Ok(heads)

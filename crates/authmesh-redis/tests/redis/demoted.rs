@@ -150,7 +150,7 @@ async fn an_address_that_moved_is_followed_in_time() {
     proxy.route_to(&new);
     eventually("the adapter uses the other server", async || {
         let heads = adapter.heads().await;
-        heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+        heads.is_ok_and(|heads| heads.heads[channel().index()] == Some(there.head))
     })
     .await;
     wait_until_notified(&adapter, &mut notifications).await;

@@ -109,7 +109,7 @@ pub(crate) async fn start_epoch(adapter: &RedisAdapter, expected: Option<Epoch>)
 }
 
 pub(crate) async fn head(adapter: &RedisAdapter) -> Option<Head> {
-    adapter.heads().await.expect("heads can be read")[channel().index()]
+    adapter.heads().await.expect("heads can be read").heads[channel().index()]
 }
 
 /// The revocations of [`channel`], sorted by field, after checking them against the digest in the head.

@@ -28,6 +28,7 @@ mod runtimes;
 mod sentinel;
 mod server;
 mod several_primaries;
+mod stamps;
 mod stray_sentinels;
 mod survey;
 mod tracking;

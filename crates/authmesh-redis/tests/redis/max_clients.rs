@@ -62,7 +62,7 @@ async fn the_old_server_is_left_if_the_address_leads_to_another_that_is_full() {
     raise.exec_async(&mut admin).await.unwrap();
     eventually("the new server is read", async || {
         let heads = adapter.heads().await;
-        heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+        heads.is_ok_and(|heads| heads.heads[channel().index()] == Some(there.head))
     })
     .await;
 }

@@ -54,7 +54,7 @@ async fn a_failover_is_followed_while_the_old_primary_still_accepts_writes() {
     while !adapter
         .heads()
         .await
-        .is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+        .is_ok_and(|heads| heads.heads[channel().index()] == Some(there.head))
     {
         attempts += 1;
         assert!(attempts < 100, "the adapter stays with the old primary");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::{Log, Members};
+use authmesh_core::ports::{Log, LogHeads, Members};
 use authmesh_proto::ident::{CHANNELS, ChannelId, Digest, Epoch};
 use authmesh_redis::{RedisAdapter, Secret};
 
@@ -163,7 +163,7 @@ async fn a_commit_during_a_lost_connection_is_read() {
     let newest = commit_ok(&writer, invalidation(1)).await;
     eventually("the heads are read", async || {
         let heads = reader.heads().await;
-        let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));
+        let check = |heads: &LogHeads| assert_eq!(heads.heads[channel().index()], Some(newest.head));
         heads.inspect(check).is_ok()
     })
     .await;

@@ -62,7 +62,7 @@ fn a_node_that_has_missed_statements_needs_a_new_proof_for_its_tags() {
         outcome.violation.is_some()
     };
     // The search begins at a seed that is known to reveal it.
-    let seed = (83..NOTICED_WITHIN)
+    let seed = (91..NOTICED_WITHIN)
         .find(is_revealed)
         .expect("a seed reveals the defect");
     assert_seeds_hold(seed..seed + 4, overflow_beside_a_hanging_shard);

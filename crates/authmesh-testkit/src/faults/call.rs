@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use authmesh_core::ports::{BusEvent, Commit, Effect, GossipEvent, GossipPeer, KeyFetch, StoredRevocation};
-use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position};
+use authmesh_core::proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ServerId};
 use authmesh_core::proto::revocations::Digests;
 
 macro_rules! ops {
@@ -132,6 +132,10 @@ ops! {
         FlushL2,
         /// Reads the entries before a position: [`Log::read_until`](authmesh_core::ports::Log::read_until).
         ReadLogUntil,
+        /// Reads the stamp of a log: [`Log::read_stamp`](authmesh_core::ports::Log::read_stamp).
+        ReadStamp,
+        /// Writes the stamp of a log: [`Log::write_stamp`](authmesh_core::ports::Log::write_stamp).
+        WriteStamp,
     }
 }
 
@@ -207,6 +211,8 @@ pub enum Call {
     AskToken(TokenText),
     FlushL2 { channel: ChannelId, nonce: Nonce },
     ReadLogUntil { channel: ChannelId, until: Position, limit: usize },
+    ReadStamp { channel: ChannelId },
+    WriteStamp { channel: ChannelId, server: ServerId },
 }
 
 impl Call {
@@ -253,6 +259,8 @@ impl Call {
             | Self::Load { .. }
             | Self::Mint { .. }
             | Self::FlushL2 { .. }
+            | Self::ReadStamp { .. }
+            | Self::WriteStamp { .. }
             | Self::Subscribe
             | Self::Bell(_)
             | Self::List

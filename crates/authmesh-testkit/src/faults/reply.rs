@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use authmesh_core::ports::{
-    BusStream, CommitResponse, FetchedJwks, GossipStream, HoldOutcome, LeaseOutcome, LogSlice, MemberEntry, PortError,
-    StoreRead, StoredTable, TokenState, UpstreamError, UpstreamFault,
+    BusStream, CommitResponse, FetchedJwks, GossipStream, HoldOutcome, LeaseOutcome, LogHeads, LogSlice, LogStamp,
+    MemberEntry, PortError, StoreRead, StoredTable, TokenState, UpstreamError, UpstreamFault,
 };
-use authmesh_core::proto::log::{Head, LogEntry};
+use authmesh_core::proto::log::LogEntry;
 
 /// The result of a call, which a fault can change.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub enum Reply<'a> {
     /// The result of a commit.
     Committed(&'a mut Result<CommitResponse, PortError>),
     /// The newest position of each channel's log, with its epoch: an ID that changes when Redis has lost writes.
-    Heads(&'a mut Result<Vec<Option<Head>>, PortError>),
+    Heads(&'a mut Result<LogHeads, PortError>),
     /// A part of a log.
     Slice(&'a mut Result<LogSlice, PortError>),
     /// A table of revocations.
@@ -49,6 +49,8 @@ pub enum Reply<'a> {
     Opened,
     /// The entries of a log before a position.
     Entries(&'a mut Result<Vec<LogEntry>, PortError>),
+    /// The stamp of a log.
+    Stamp(&'a mut Result<LogStamp, PortError>),
 }
 
 /// A result that a fault can change.
@@ -68,10 +70,11 @@ macro_rules! outcomes {
 
 outcomes!(
     Committed(CommitResponse, PortError),
-    Heads(Vec<Option<Head>>, PortError),
+    Heads(LogHeads, PortError),
     Slice(LogSlice, PortError),
     Entries(Vec<LogEntry>, PortError),
     Table(StoredTable, PortError),
+    Stamp(LogStamp, PortError),
     Flag(bool, PortError),
     Done((), PortError),
     Read(StoreRead, PortError),

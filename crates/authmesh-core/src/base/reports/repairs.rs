@@ -32,7 +32,7 @@ pub(crate) enum ChannelEvent {
     Garbage,
     /// Revocations are missing from the table.
     Incomplete,
-    /// The node has stopped committing invalidations, and flushes the channel's L2 instead.
+    /// The log may lack invalidations, so the node flushes the channel's L2.
     Flagged,
 }
 
@@ -73,7 +73,7 @@ impl ChannelEvent {
             }
             Self::Incomplete => "ignoring the revocation table because revocations are missing from it",
             Self::Flagged => {
-                "Redis lacks too many cache invalidations; this node bypasses L2 in these channels until it has flushed them"
+                "Redis may lack cache invalidations; this node bypasses L2 in these channels until it has flushed them"
             }
         }
     }

@@ -276,7 +276,7 @@ const METRICS: &[Metric] = &[
         .attributes(&[
             enumerated(
                 "operation",
-                &["subscribe", "heads", "read", "load", "commit", "purge", "reseal", "mint", "list", "forget"],
+                &["subscribe", "heads", "read", "load", "commit", "purge", "reseal", "mint", "stamp", "list", "forget"],
             ),
             CLUSTER_ERROR_TYPE,
         ])
@@ -429,8 +429,8 @@ const METRICS: &[Metric] = &[
     // `suspect`: a pub/sub message was lost or very late. `adopted`: it has switched to a new epoch of a log.
     metric(Counter, "authmesh.channel.events", "{event}")
         .attributes(&[enumerated("event", &["suspect", "adopted", "lost_writes", "soiled"])])
-        .meaning("Repairs after lost pub/sub messages or lost writes. `soiled`: too many invalidations were queued, so a \
-             channel's whole L2 was invalidated")
+        .meaning("Repairs after lost pub/sub messages or lost writes. `soiled`: a log may have lacked \
+             invalidations, so its channel's whole L2 was invalidated")
         .alarm("`lost_writes` grows: Redis has lost acknowledged writes"),
     metric(Counter, "authmesh.unopened", "{value}")
         .meaning("Values in Redis that could not be decrypted")

@@ -286,7 +286,7 @@ counters! {
     adoptions: "authmesh.channel.events", "event" = "adopted";
     /// Times that a channel's log was found to have lost writes.
     lost_writes: "authmesh.channel.events", "event" = "lost_writes";
-    /// Channels whose whole L2 had to be invalidated, because too many invalidations were queued.
+    /// Channels whose whole L2 had to be invalidated, because Redis may have lacked invalidations.
     ///
     /// Hidden, but stable.
     #[doc(hidden)]
@@ -387,7 +387,7 @@ impl Counts {
         self.adoptions
     }
 
-    /// Channels whose whole L2 had to be invalidated, because too many invalidations were queued.
+    /// Channels whose whole L2 had to be invalidated, because Redis may have lacked invalidations.
     #[must_use]
     #[doc(alias = "soiled")]
     pub const fn commit_queue_overflows(&self) -> u64 {

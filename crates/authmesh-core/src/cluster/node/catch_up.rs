@@ -44,7 +44,7 @@ impl<'a> CatchUp<'a> {
     /// Gives the node time to read a channel's log. Returns whether the caller should check again.
     pub(crate) async fn pause(&mut self, channel: ChannelId) -> bool {
         let node = self.node;
-        let is_searching = node.machine().is_searching();
+        let is_searching = node.machine().is_searching(channel);
         let deadline = if is_searching {
             self.search_deadline
         } else {

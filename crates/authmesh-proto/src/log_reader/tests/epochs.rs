@@ -13,6 +13,7 @@ fn invalidated() -> LogReader {
     let last = joined().watermark(C).unwrap();
     assert_eq!(drain(&mut log_reader), [Action::ReadLog(C, last.position)]);
     let slice = Slice {
+        server: ServerId::UNKNOWN,
         head: Some(last),
         first: Some(last.position),
         entries: vec![],
@@ -184,6 +185,7 @@ fn a_lower_generation_shows_a_joiner_that_writes_were_lost() {
         log_reader.handle(ms(300), Input::Heads(ms(299), heads(Some(old))));
         drain(&mut log_reader);
         let slice = Slice {
+            server: ServerId::UNKNOWN,
             head: Some(old),
             first: Some(position(first, 1)),
             entries: vec![],

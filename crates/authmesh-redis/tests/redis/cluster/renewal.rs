@@ -53,7 +53,7 @@ async fn the_address_is_followed_between_clusters_and_a_single_server() {
         proxy.route_to(server);
         eventually("the adapter has followed", async || {
             let heads = follower.heads().await;
-            heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+            heads.is_ok_and(|heads| heads.heads[channel().index()] == Some(there.head))
         })
         .await;
         wait_until_notified(&direct, &mut notifications).await;
@@ -137,7 +137,7 @@ async fn one_stale_address_holds_no_node_back() {
     }
     eventually("the adapter has followed", async || {
         let heads = follower.heads().await;
-        heads.is_ok_and(|heads| heads[channel().index()] == Some(there.head))
+        heads.is_ok_and(|heads| heads.heads[channel().index()] == Some(there.head))
     })
     .await;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use authmesh_core::ports::Log;
+use authmesh_core::ports::{Log, LogHeads};
 use authmesh_redis::RedisAdapter;
 use authmesh_test_support::redis_cluster::RedisCluster;
 
@@ -76,7 +76,7 @@ async fn cached_heads_are_not_used_after_a_failover() {
     let newest = commit_ok(&writer, invalidation(1)).await;
     eventually("the heads are read", async || {
         let heads = reader.heads().await;
-        let check = |heads: &Vec<_>| assert_eq!(heads[channel().index()], Some(newest.head));
+        let check = |heads: &LogHeads| assert_eq!(heads.heads[channel().index()], Some(newest.head));
         heads.inspect(check).is_ok()
     })
     .await;

@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use authmesh_core::ports::{
-    Commit, Effect, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation,
-    StoredTable,
+    Commit, Effect, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, ServerId, Store, StoreRead,
+    StoredRevocation, StoredTable,
 };
 use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_proto::log::{LogEntry, Payload};
@@ -125,12 +125,17 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             Reply::Done
         }
         Op::History(channel, until) => Reply::Entries(adapter.read_until(channel, until, HISTORY_ENTRIES).await?),
-        Op::Read(channel, from) => Reply::Slice(Log::read(adapter, channel, from, READ_LIMIT).await?),
+        // The model's channel does not know its server.
+        Op::Read(channel, from) => Reply::Slice(LogSlice {
+            server: ServerId::UNKNOWN,
+            ..Log::read(adapter, channel, from, READ_LIMIT).await?
+        }),
         Op::Load(channel) => {
             let mut table = adapter.load(channel, None).await?;
             table
                 .marks
                 .sort_by_key(|revocation| (revocation.hour, revocation.field));
+            table.server = ServerId::UNKNOWN;
             Reply::Table(table)
         }
         Op::Reseal { channel, elements, key } => {
@@ -176,6 +181,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             Reply::Done
         }
         Op::Marker(..) | Op::Writers => unreachable!("no statistics are generated"),
+        Op::ReadStamp(_) | Op::WriteStamp(..) => unreachable!("no stamps are generated"),
         Op::Heads => unreachable!("the head is compared after each command"),
     })
 }
@@ -195,6 +201,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             head: slice.head,
             first: slice.first,
             entries: to_log_entries(&slice.entries),
+            server: slice.server,
         }),
         Answer::History(entries) => Reply::Entries(to_log_entries(&entries)),
         Answer::Table(table) => Reply::Table(StoredTable {
@@ -202,6 +209,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             marks: table.revocations.iter().map(to_stored_revocation).collect(),
             same: Buckets::NONE,
             bare: to_log_entries(&table.log_only),
+            server: table.server,
         }),
         Answer::Looked(head, value) => Reply::Value(StoreRead { head, value }),
         Answer::Locked(outcome) => Reply::Lock(outcome),
@@ -219,7 +227,8 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         }
         Answer::Done => Reply::Done,
         Answer::Writers(_) => unreachable!("no statistics are generated"),
-        Answer::Heads(_) => unreachable!("the head is compared after each command"),
+        Answer::Stamp(..) => unreachable!("no stamps are generated"),
+        Answer::Heads(..) => unreachable!("the head is compared after each command"),
     }
 }
 

@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_core::ports::{
-    BoxFuture, Commit, CommitResponse, Log, LogSlice, PortError, StoredRevocation, StoredTable,
+    BoxFuture, Commit, CommitResponse, Log, LogHeads, LogSlice, LogStamp, PortError, StoredRevocation, StoredTable,
 };
-use authmesh_core::proto::ident::{ChannelId, Epoch, Nonce, Position};
-use authmesh_core::proto::log::{Head, LogEntry};
+use authmesh_core::proto::ident::{ChannelId, Epoch, Nonce, Position, ServerId};
+use authmesh_core::proto::log::LogEntry;
 use authmesh_core::proto::revocations::Digests;
 
 use crate::faults::{Call, Faulty};
@@ -43,7 +43,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn heads(&self) -> BoxFuture<'_, Result<Vec<Option<Head>>, PortError>> {
+    fn heads(&self) -> BoxFuture<'_, Result<LogHeads, PortError>> {
         Box::pin(self.faults.request(Call::Heads, || self.inner.heads()))
     }
 
@@ -122,6 +122,16 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
     fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
         let forward = move || self.inner.flush_l2(channel, nonce);
         Box::pin(self.faults.request(Call::FlushL2 { channel, nonce }, forward))
+    }
+
+    fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>> {
+        let forward = move || self.inner.read_stamp(channel);
+        Box::pin(self.faults.request(Call::ReadStamp { channel }, forward))
+    }
+
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> BoxFuture<'_, Result<(), PortError>> {
+        let forward = move || self.inner.write_stamp(channel, server);
+        Box::pin(self.faults.request(Call::WriteStamp { channel, server }, forward))
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> BoxFuture<'_, Result<(), PortError>> {

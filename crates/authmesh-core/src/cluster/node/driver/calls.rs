@@ -2,7 +2,7 @@
 
 use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind};
-use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, StatementId};
+use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, ServerId, StatementId};
 use authmesh_proto::internal::HISTORY_ENTRIES;
 use authmesh_proto::log::LogEntry;
 use authmesh_proto::log_reader::{OpenedEntry, Slice};
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::tables::load_table;
 use crate::cluster::node::Node;
 use crate::cluster::node::redis_call::{call_redis, try_call_redis};
-use crate::ports::{self, Effect, PortError};
+use crate::ports::{self, Effect, LogHeads, LogStamp, PortError};
 
 const MAX_ENTRIES_PER_READ: usize = 512;
 
@@ -41,6 +41,11 @@ pub(super) async fn execute_call(node: &Node, call: Call) -> Option<CallResult> 
         }
         Call::StartEpoch(channel, expected) => start_epoch(node, channel, expected).await,
         Call::Flush(channel, nonce) => flush_l2(node, channel, nonce).await,
+        Call::ReadStamp(channel) => {
+            let LogStamp { stamp, server } = call_redis(node, "read", node.ports.log.read_stamp(channel)).await?;
+            Some(CallResult::Stamp { server, stamp })
+        }
+        Call::WriteStamp(channel, server) => write_stamp(node, channel, server).await,
         Call::Register { sequence, view } => Box::pin(register(node, sequence, &view)).await,
         Call::Members => {
             let registry = call_redis(node, "list", node.ports.members.list_current()).await?;
@@ -90,6 +95,18 @@ async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallR
     }
 }
 
+async fn write_stamp(node: &Node, channel: ChannelId, server: ServerId) -> Option<CallResult> {
+    let write = async {
+        match node.ports.log.write_stamp(channel, server).await {
+            // The key is forbidden, and another try would fail too.
+            Err(PortError::Refused(_)) => Ok(()),
+            result => result,
+        }
+    };
+    let result = call_redis(node, "stamp", Box::pin(write)).await;
+    result.map(|()| CallResult::Done)
+}
+
 fn record_commit_failure(node: &Node, id: StatementId, error: String) {
     // An outage of Redis has its own report.
     if node.log_error().is_none() {
@@ -118,8 +135,10 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
         let registered = node.ports.members.is_registered(node.origin.0.to_vec());
         let (heads, registered) = tokio::join!(node.ports.log.heads(), registered);
         has_response = !matches!(heads, Err(PortError::Unavailable(_) | PortError::Unknown(_)));
+        let LogHeads { heads, servers } = heads?;
         Ok(Heads {
-            heads: heads?,
+            heads,
+            servers,
             registered: registered?,
         })
     };
@@ -142,6 +161,7 @@ async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Sli
     Some(Slice {
         head: slice.head,
         first: slice.first,
+        server: slice.server,
         entries: open_entries(node, channel, slice.entries),
     })
 }

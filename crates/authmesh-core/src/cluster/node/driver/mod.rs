@@ -244,6 +244,8 @@ impl Driver {
             Call::StartEpoch(channel, _) => repair_span("mint", *channel),
             Call::Flush(channel, _) => repair_span("flush", *channel),
             Call::Heads
+            | Call::ReadStamp(_)
+            | Call::WriteStamp(..)
             | Call::Table(..)
             | Call::Register { .. }
             | Call::Members

@@ -25,7 +25,7 @@ impl Driver {
                 self.record_event(ChannelEvent::Flagged, channel);
             }
             // These cause flags, which are reported.
-            Report::Dropped(_) | Report::Evicted(_) | Report::Forgotten => {}
+            Report::Dropped(_) | Report::Evicted(_) => {}
         }
     }
 

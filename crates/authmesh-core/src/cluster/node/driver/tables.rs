@@ -115,6 +115,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
         forged,
         is_complete,
         proves,
+        server: table.server,
     })
 }
 

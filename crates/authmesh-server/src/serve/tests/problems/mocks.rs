@@ -2,8 +2,8 @@
 
 use authmesh_core::ports::{
     ActiveToken, BoxFuture, Bus, BusStream, ChannelId, Clock, Commit, CommitResponse, Digests, Epoch, FetchedJwks,
-    Head, KeyFetch, KeySource, KeyStore, Log, LogSlice, Nonce, PortError, Position, StoredRevocation, StoredTable,
-    TokenSource, TokenState, UpstreamError, UpstreamFault,
+    KeyFetch, KeySource, KeyStore, Log, LogHeads, LogSlice, LogStamp, Nonce, PortError, Position, ServerId,
+    StoredRevocation, StoredTable, TokenSource, TokenState, UpstreamError, UpstreamFault,
 };
 use authmesh_core::proto::time::{Moment, Now, Unix};
 use authmesh_tokens::{MemoryStore, Row, Store, StoreError, Sweep, TokenId};
@@ -196,7 +196,7 @@ impl Log for Mock<Arc<Cluster>> {
         }
     }
 
-    fn heads(&self) -> LogResult<'_, Vec<Option<Head>>> {
+    fn heads(&self) -> LogResult<'_, LogHeads> {
         self.1.heads()
     }
 
@@ -210,6 +210,14 @@ impl Log for Mock<Arc<Cluster>> {
 
     fn mint(&self, channel: ChannelId, expected: Option<Epoch>, epoch: Epoch, nonce: Nonce) -> LogResult<'_, bool> {
         self.1.mint(channel, expected, epoch, nonce)
+    }
+
+    fn read_stamp(&self, channel: ChannelId) -> LogResult<'_, LogStamp> {
+        self.1.read_stamp(channel)
+    }
+
+    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> LogResult<'_, ()> {
+        self.1.write_stamp(channel, server)
     }
 
     fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> LogResult<'_, ()> {
