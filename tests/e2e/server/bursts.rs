@@ -55,7 +55,8 @@ async fn count_statuses(clients: Vec<TcpStream>) -> BTreeMap<u16, usize> {
 async fn bursts_pass(proxy: Kind) {
     raise_open_file_limit();
     let idp = MockProvider::start().await;
-    let mut node = Authmesh::builder(&idp.issuer()).start().await;
+    // Tracing every frame of HTTP/2 would take half of Envoy's timeout on an idle machine.
+    let mut node = Authmesh::builder(&idp.issuer()).log_level("info").start().await;
     let token = idp.token("alice");
     node.verify(&token).await.expect(200, "a valid token");
     let upstream = Upstream::start().await;
