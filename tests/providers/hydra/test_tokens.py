@@ -50,9 +50,11 @@ def test_id_token_is_rejected_when_the_client_is_the_audience(hydra: Hydra, sand
 def test_audience_of_opaque_tokens_can_be_optional(hydra: Hydra, sandbox: Sandbox) -> None:
     config, client = read_guide(hydra, "opaque")
     token = hydra.issue_client_token(client, audience=None)
-    assert "upstream.require_audience = false" in Node(sandbox, config).start().verify(token).text
-    node = Node(sandbox, with_issuer(config, upstream={"require_audience": False})).start()
-    assert node.verdict(token) == "200"
+    node = Node(sandbox, config).start()
+    assert "upstream.require_audience = false" in node.verify(token).text
+    node.process.kill()
+    node.configure(with_issuer(config, upstream={"require_audience": False}))
+    assert node.start().verdict(token) == "200"
 
 
 def test_opaque_token_revoked_at_hydra_is_rejected_after_the_lifetime(hydra: Hydra, sandbox: Sandbox) -> None:
