@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::{
-    BoxFuture, Clock as _, DatagramSeal, Gossip, GossipCounts, GossipNode, GossipPeer, GossipSeeds, GossipStream,
-    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
+    BoxFuture, Clock as _, DatagramSeal, Gossip, GossipCensus, GossipCounts, GossipNode, GossipPeer, GossipSeeds,
+    GossipStream, MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
 };
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -18,7 +18,9 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::config::{ConfigError, GossipConfig};
 use crate::counters::Counters;
-use crate::driver::{COMMAND_QUEUE_SIZE, Command, Driver, EVENT_QUEUE_SIZE, Sockets, connect, local_ip_for, look_up};
+use crate::driver::{
+    COMMAND_QUEUE_SIZE, CensusRequest, Command, Driver, EVENT_QUEUE_SIZE, Sockets, connect, local_ip_for, look_up,
+};
 use crate::engine::Engine;
 use crate::packet_filter::{AllowAll, PacketFilter};
 use crate::stream::{self, Acceptor, EXCHANGE_TIMEOUT};
@@ -172,7 +174,7 @@ impl SwimGossip {
         // If the socket listens on all interfaces, advertise the one that has a route to a seed.
         let seed_address = if local.ip().is_unspecified() {
             let lookups = look_up(&self.config.seeds).await;
-            lookups.into_iter().flat_map(|(_, addresses)| addresses).next()
+            lookups.into_values().flatten().next()
         } else {
             None
         };
@@ -301,5 +303,15 @@ impl Gossip for SwimGossip {
         let handle = self.handle.lock();
         let status = handle.as_ref().map(|handle| handle.seed_status.borrow().clone());
         Some(status.unwrap_or_default())
+    }
+
+    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>> {
+        let (response_sender, receiver) = oneshot::channel();
+        self.send_command(Command::Census(CensusRequest {
+            members,
+            response_sender,
+        }));
+        let unavailable = |_| PortError::Unavailable("gossip is not running, or is overloaded".into());
+        Box::pin(async move { receiver.await.map_err(unavailable) })
     }
 }

@@ -1,6 +1,7 @@
 //! The task that moves bytes between the sockets and the engine, and runs timers and DNS lookups. It receives the
 //! node's commands, and sends it events.
 
+mod census;
 mod responses;
 mod seeds;
 mod sockets;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
 use authmesh_core::ports::{Clock as _, GossipEvent, GossipPeer, GossipRequest};
-use authmesh_proto::gossip::Seeds;
+use authmesh_proto::gossip::{Census, Seeds};
 use authmesh_proto::time::Moment;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -23,7 +24,9 @@ use crate::engine::{Engine, Event};
 use crate::packet_filter::PacketFilter;
 use crate::stream::{self, Acceptor, StreamLimits};
 
+use census::Survey;
 use responses::{PendingResponses, Response};
+use seeds::Lookups;
 pub(crate) use seeds::look_up;
 pub(crate) use sockets::{Sockets, connect, local_ip_for};
 
@@ -54,14 +57,21 @@ pub(crate) enum Command {
     },
     /// Contact these members, whose addresses the node has read from Redis.
     Suggest(Vec<GossipPeer>),
+    Census(CensusRequest),
     /// Leave the cluster, and signal when the members have been told.
     Leave(oneshot::Sender<()>),
 }
 
 #[derive(Debug)]
+pub(crate) struct CensusRequest {
+    pub(crate) members: Vec<SocketAddr>,
+    pub(crate) response_sender: oneshot::Sender<Census>,
+}
+
+#[derive(Debug)]
 enum TaskOutput {
-    /// The addresses of each seed, by the seed's index.
-    SeedAddresses(Vec<(usize, Vec<SocketAddr>)>),
+    SeedAddresses(Lookups),
+    CensusLookup(Lookups, CensusRequest),
     /// It is time to send the second leave message.
     RepeatLeave(oneshot::Sender<()>),
     Nothing,
@@ -164,9 +174,10 @@ impl Driver {
                 }
                 Wakeup::Task(TaskOutput::SeedAddresses(lookups)) => {
                     is_resolving = false;
-                    let is_resolved = self.apply_lookup(lookups);
+                    let is_resolved = self.apply_lookup(&lookups);
                     look_up_at = now().plus(self.lookup_delay(is_resolved));
                 }
+                Wakeup::Task(TaskOutput::CensusLookup(lookups, request)) => self.probe(&lookups, request, &mut tasks),
                 Wakeup::Task(TaskOutput::RepeatLeave(done)) => {
                     self.engine.leave(now());
                     self.transmit();
@@ -196,17 +207,17 @@ impl Driver {
     }
 
     /// Applies a DNS lookup. Returns whether every seed has an address that this node can reach.
-    fn apply_lookup(&mut self, lookups: Vec<(usize, Vec<SocketAddr>)>) -> bool {
+    fn apply_lookup(&mut self, lookups: &Lookups) -> bool {
         let mut resolved_count = 0;
         for (seed, addresses) in lookups {
             let local = self.sockets.local;
             let addresses: Vec<_> = addresses
-                .into_iter()
-                .map(sockets::canonical)
+                .iter()
+                .copied()
                 .filter(|to| sockets::can_reach(local, *to))
                 .collect();
             resolved_count += usize::from(!addresses.is_empty());
-            self.engine.update_seed(seed, addresses, now());
+            self.engine.update_seed(*seed, addresses, now());
         }
         let is_resolved = resolved_count == self.seeds.len();
 
@@ -220,6 +231,20 @@ impl Driver {
             }
         });
         is_resolved
+    }
+
+    fn probe(&mut self, lookups: &Lookups, request: CensusRequest, tasks: &mut JoinSet<TaskOutput>) {
+        self.apply_lookup(lookups);
+        let local = self.sockets.local;
+        let mut survey = Survey::new(&self.seeds, lookups, self.engine.own_address(), request.members);
+        // A node that SWIM has met counts as a member, under the address that it advertises.
+        survey.retain_seeds(|address| sockets::can_reach(local, address) && !self.engine.has_met(address));
+        let packet_filter = Arc::clone(&self.packet_filter);
+        tasks.spawn(async move {
+            // The node may have given up.
+            let _ = request.response_sender.send(survey.probe(local, &*packet_filter).await);
+            TaskOutput::Nothing
+        });
     }
 
     /// A push has a command for each member.
@@ -241,6 +266,10 @@ impl Driver {
                 response_sender,
             } => self.engine.request(&to, &request, response_sender, now()),
             Command::Suggest(members) => self.engine.suggest(members.iter().map(|member| member.address), now()),
+            Command::Census(request) => {
+                let seeds = Arc::clone(&self.seeds);
+                tasks.spawn(async move { TaskOutput::CensusLookup(look_up(&seeds).await, request) });
+            }
             Command::Leave(done) => {
                 self.engine.leave(now());
                 tasks.spawn(async move {

@@ -1,28 +1,35 @@
 //! DNS lookups of the seeds.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::net::lookup_host;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-const MAX_ADDRESSES_PER_SEED: usize = 256;
+use super::sockets::canonical;
 
-/// Resolves all seeds. Returns the index and the addresses of each seed that has an address.
-pub(crate) async fn look_up(seeds: &[String]) -> Vec<(usize, Vec<SocketAddr>)> {
-    let mut lookups = Vec::new();
-    for (index, seed) in seeds.iter().enumerate() {
-        match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
-            Ok(Ok(addresses)) => {
-                let addresses: Vec<_> = addresses.take(MAX_ADDRESSES_PER_SEED).collect();
-                if !addresses.is_empty() {
-                    lookups.push((index, addresses));
-                }
-            }
-            Ok(Err(error)) => tracing::debug!(seed, %error, "gossip: a seed has no address"),
-            Err(_) => tracing::debug!(seed, "gossip: the lookup of a seed timed out"),
-        }
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const MAX_ADDRESSES_PER_SEED: usize = 256;
+
+/// The addresses of each seed that has any, by the seed's index.
+pub(crate) type Lookups = BTreeMap<usize, Vec<SocketAddr>>;
+
+pub(crate) async fn look_up(seeds: &[String]) -> Lookups {
+    let lookups = seeds.iter().cloned().enumerate();
+    let lookups: JoinSet<_> = lookups
+        .map(|(index, seed)| async move { (index, resolve(&seed).await) })
+        .collect();
+    let results = lookups.join_all().await.into_iter();
+    results.filter(|(_, addresses)| !addresses.is_empty()).collect()
+}
+
+async fn resolve(seed: &str) -> Vec<SocketAddr> {
+    match timeout(LOOKUP_TIMEOUT, lookup_host(seed)).await {
+        Ok(Ok(addresses)) => return addresses.take(MAX_ADDRESSES_PER_SEED).map(canonical).collect(),
+        Ok(Err(error)) => tracing::debug!(seed, %error, "gossip: a seed has no address"),
+        Err(_) => tracing::debug!(seed, "gossip: the lookup of a seed timed out"),
     }
-    lookups
+    Vec::new()
 }

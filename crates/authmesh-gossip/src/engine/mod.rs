@@ -294,6 +294,17 @@ impl Engine {
             .then(|| self.address_book.seed_origins(me))
     }
 
+    pub(crate) fn own_address(&self) -> SocketAddr {
+        self.swim.me().address
+    }
+
+    /// Whether this node or a member that SWIM reaches responds at an address, whatever address it advertises.
+    pub(crate) fn has_met(&self, address: SocketAddr) -> bool {
+        let me = self.swim.me().origin;
+        let responder = self.address_book.origin_at(address, me);
+        responder.is_some_and(|origin| origin == me || self.swim.members().contains_key(&origin))
+    }
+
     /// Adds addresses of possible members, such as those that are registered in Redis.
     pub(crate) fn suggest(&mut self, addresses: impl IntoIterator<Item = SocketAddr>, now: Moment) {
         self.address_book.suggest(addresses, now);

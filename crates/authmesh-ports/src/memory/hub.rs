@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::ports::{
-    BoxFuture, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipRequest, GossipSeeds, GossipStream,
-    MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
+    BoxFuture, Gossip, GossipCensus, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipRequest, GossipSeeds,
+    GossipStream, MAX_GOSSIP_ITEM_BYTES, MAX_PULL_BYTES, PortError,
 };
 
 /// When a node's queue is full, its events are dropped, like datagrams. A node that would miss a membership change is
@@ -346,6 +346,22 @@ impl Gossip for HubGossip {
             resolved: true,
             addresses: seeds.iter().map(|seed| state.origin_at(*seed, self.address)).collect(),
         })
+    }
+
+    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>> {
+        let state = self.hub.state();
+        let is_refused = |to: &SocketAddr| {
+            let has_stopped = state
+                .nodes
+                .get(to)
+                .is_none_or(|it| it.has_left || it.events.is_closed());
+            has_stopped && !state.cut_links.contains(&(self.address, *to))
+        };
+        let vacant = members.into_iter().filter(is_refused);
+        Box::pin(std::future::ready(Ok(GossipCensus {
+            vacant: vacant.map(|address| address.to_string()).collect(),
+            ..GossipCensus::default()
+        })))
     }
 
     fn counts(&self) -> GossipCounts {

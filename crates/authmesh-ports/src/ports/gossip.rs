@@ -15,7 +15,7 @@ use authmesh_proto::time::Unix;
 use tokio::sync::oneshot;
 use tokio_stream::Stream;
 
-use super::{BoxFuture, GossipSeeds, PortError};
+use super::{BoxFuture, GossipCensus, GossipSeeds, PortError};
 
 /// The maximum size of a [`Gossip::broadcast`] item, and of a [`Gossip::ask`] request or response, in bytes. With
 /// header and envelope, it fits in a datagram of 1,400 bytes.
@@ -77,6 +77,16 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     /// the expected number of members.
     fn seeds(&self) -> Option<GossipSeeds> {
         None
+    }
+
+    /// Looks up the seeds, and finds out which of their addresses and of these `members` have no node. The default
+    /// finds nothing. After all nodes have crashed, new ones then stay blind until the old ones are forgotten.
+    ///
+    /// # Errors
+    /// When gossip is not running.
+    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>> {
+        let _ = members;
+        Box::pin(std::future::ready(Ok(GossipCensus::default())))
     }
 }
 

@@ -45,7 +45,7 @@ mod tokens;
 
 pub use authmesh_proto::crypto::OpenError;
 pub use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
-pub use authmesh_proto::gossip::Seeds as GossipSeeds;
+pub use authmesh_proto::gossip::{Census as GossipCensus, Seeds as GossipSeeds};
 pub use authmesh_proto::ident::{ChannelId, Digest, EntryName, Epoch, Nonce, Origin, Position, ServerId};
 pub use authmesh_proto::log::{Head, LogEntry};
 pub use authmesh_proto::revocations::{Buckets, Digests};

@@ -9,7 +9,7 @@ use authmesh_sim::world::Outcome;
 
 use crate::full_syncs::COVERS_APPLIED;
 use crate::links::{Node, Shard, cut};
-use crate::{NOTICED_WITHIN, SEEDS, assert_seeds_hold};
+use crate::{NOTICED_WITHIN, SEEDS, assert_seeds_hold, is_unsafe};
 
 const RESTART_FROM_DUMP: Fault = Fault::RedisRestart { backup: true };
 
@@ -141,7 +141,12 @@ fn no_value_is_deleted_if_redis_has_lost_nothing() {
         ];
         scripted(seed, faults, 22 * SECOND)
     };
-    let all_nodes_restart = |seed| scripted(seed, crash_all(10 * SECOND).collect(), 14 * SECOND);
+    // Nodes with gossip leave first, because a crashed one may have had the only copy of an invalidation.
+    let all_nodes_restart = |seed: u64| {
+        let leavers = (0..3).filter(|_| seed.is_multiple_of(2));
+        let leaves = leavers.map(|node| (7 * SECOND, Fault::Leave(node)));
+        scripted(seed, leaves.chain(crash_all(10 * SECOND)).collect(), 14 * SECOND)
+    };
     let paused_node_falls_behind = |seed| Scenario {
         log_cap: 16,
         write_rate: 1000,
@@ -189,4 +194,26 @@ fn the_checker_notices_every_missing_rule_of_losses() {
         let seed = seed.unwrap_or_else(|| panic!("no seed reveals {defect:?}"));
         assert!(!is_shown(seed, None), "with the rule that {defect:?} lacks");
     }
+}
+
+/// A node applies entries of the new primary, finds that log trimmed, and reloads it from the deposed one.
+#[test]
+fn a_reload_that_ends_before_the_watermark_is_no_mere_trim() {
+    assert_seeds_hold(8_117_434..8_117_435, Scenario::random);
+}
+
+#[test]
+fn invalidations_that_only_crashed_nodes_had_are_replaced_by_a_flush() {
+    let faults = [(8 * SECOND, Fault::RedisDown(6 * SECOND))];
+    let scenario = scripted(
+        0,
+        faults.into_iter().chain(crash_all(13 * SECOND)).collect(),
+        18 * SECOND,
+    );
+    let old_values = |defect| {
+        let outcome = simulate(&scenario, EnabledRules { defect });
+        outcome.tally.stale_at_end + u64::from(is_unsafe(&outcome))
+    };
+    assert_eq!(old_values(None), 0);
+    assert!(old_values(Some(Defect::LostRunNotFlushed)) > 0);
 }

@@ -235,6 +235,7 @@ impl Node {
 
         let now = self.monotonic_now();
         let waited_for: Vec<Origin> = gossip.waits_for().map(|info| info.origin).collect();
+        let silent = gossip.silent_addresses();
         let this_member = MemberInfo {
             origin: self.origin,
             address: port.address().map(|at| at.to_string()).unwrap_or_default(),
@@ -263,7 +264,9 @@ impl Node {
                 figures: None,
             });
 
-            member.live |= is_up;
+            // The age of a registration counts from this node's first read, so the roll call knows better.
+            let is_silent = silent.iter().any(|silent| silent.members.contains(&info));
+            member.live = (member.live && !is_silent) || is_up;
             member.gossip = info.address;
             member.found = Some(is_up);
             member.in_view = !is_self || own_evidence.is_some();

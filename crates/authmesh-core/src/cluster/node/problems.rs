@@ -6,6 +6,7 @@ use authmesh_proto::ident::{CHANNELS, ChannelId};
 use authmesh_proto::internal::TagLimit;
 use authmesh_proto::time::Moment;
 
+use super::gossip::describe_silence;
 use super::{Coherence, L2_TIMEOUT, Node};
 use crate::base::limits::WAITING_REVOCATIONS_WARNING;
 use crate::base::problems::{Review, kinds};
@@ -146,10 +147,13 @@ impl Node {
     fn blind_cause(&self, now: Moment) -> String {
         let mut causes: Vec<String> = self.loading_error(self.redis_error(now)).into_iter().collect();
         if let Some(gossip) = self.gossip_health() {
+            let silent = self.silent_addresses();
             if gossip.forgotten {
                 return "the other nodes have removed this node from the cluster: restart it".to_owned();
             } else if let (None, Some(error)) = (self.log_error(), self.reports.registration_error(now)) {
                 return format!("this node cannot register in Redis: {error}");
+            } else if !silent.is_empty() {
+                causes.push(describe_silence(&silent));
             } else if !gossip.waits_for.is_empty() {
                 causes.push(format!(
                     "waiting for {} to add this node to the member list",

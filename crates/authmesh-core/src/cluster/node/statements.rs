@@ -146,7 +146,8 @@ impl Statements {
     /// Later submissions fail. During a shutdown, each write limits its own time.
     pub(super) fn try_end(&self, machine: &NodeMachine, deadline: Instant) -> bool {
         let is_writing = self.running_writes.load(Ordering::Acquire) > 0;
-        let has_ended = !is_writing && (machine.is_done() || Instant::now() >= deadline);
+        let is_done = machine.is_done() && !machine.is_renewing_registration();
+        let has_ended = !is_writing && (is_done || Instant::now() >= deadline);
         self.has_driver_ended.store(has_ended, Ordering::Release);
         has_ended
     }

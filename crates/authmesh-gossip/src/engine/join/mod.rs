@@ -138,14 +138,17 @@ impl AddressBook {
         self.addresses
             .iter()
             .filter(|(_, reasons)| !reasons.seeds.is_empty())
-            .map(|(address, _)| {
-                if *address == self.own_address || self.aliases.contains(address) {
-                    Some(me)
-                } else {
-                    self.responders.get(address).copied()
-                }
-            })
+            .map(|(address, _)| self.origin_at(*address, me))
             .collect()
+    }
+
+    /// The node that has last responded at an address.
+    pub(crate) fn origin_at(&self, address: SocketAddr, me: Origin) -> Option<Origin> {
+        if address == self.own_address || self.aliases.contains(&address) {
+            Some(me)
+        } else {
+            self.responders.get(&address).copied()
+        }
     }
 
     pub(crate) const fn next_round(&self) -> Moment {

@@ -21,7 +21,7 @@ fn seeds(named: &[u8], responding: &[u8]) -> Seeds {
 /// start.
 fn may_bootstrap(group: &[u8], named: &[u8], secs: u64) -> bool {
     group.iter().any(|me| {
-        let mut view = View::new(member_info(*me).origin, Moment::ORIGIN);
+        let mut view = View::new(&member_info(*me), Moment::ORIGIN);
         for other in group.iter().filter(|other| *other != me) {
             assert!(view.add_member(Moment::ORIGIN, &member_info(*other), 100));
             let member = view.get_mut(&member_info(*other).origin).unwrap();
@@ -105,7 +105,7 @@ fn bootstrap_needs_most_seeds_and_all_names_resolved() {
 /// A member that has left the view does not count, even if it was the last to respond at its address.
 #[test]
 fn an_address_counts_only_while_its_node_is_in_the_view() {
-    let mut view = View::new(Origin([1; 16]), Moment::ORIGIN);
+    let mut view = View::new(&member_info(1), Moment::ORIGIN);
     view.seeds = Some(Seeds {
         resolved: true,
         addresses: std::vec![Some(Origin([1; 16])), Some(Origin([2; 16])), None],

@@ -301,6 +301,59 @@ fn a_lost_revocation_is_fetched_from_a_new_member() {
     }
 }
 
+/// Node 2 has given up on a revocation of node 1, and meets that node while streams fail.
+#[test]
+fn a_lost_revocation_is_confirmed_only_after_a_full_sync() {
+    for has_rule in [true, false] {
+        let mut net = Net::after_secs(1, 3);
+        let lost = net.revoke(1, "bob");
+        let mut bodies = (0..=u8::MAX).map(|byte| StatementBody::KeyInvalidation(EntryName([byte; 32])));
+        let body = bodies.find(|body| body.slot().channel == lost.channel).unwrap();
+        let id = net.state(1, body.clone());
+        net.secs(1);
+        let first_cluster = core::mem::take(&mut net.nodes);
+
+        net.start(2, config());
+        if !has_rule {
+            net.node_mut(2).gossip.disable_rule(GossipRule::SyncBeforeConfirming);
+        }
+        net.input(2, broadcast_of(&Statement { id, body }));
+        net.secs(8);
+
+        net.nodes.extend(first_cluster);
+        net.streams = false;
+        net.input(1, Input::Up(member_info(2)));
+        net.input(1, Input::Unawait(lost));
+        net.input(1, Input::Await(lost));
+        net.node_mut(1).everywhere.clear();
+        let is_wrongly_confirmed = |net: &Net| net.node(1).everywhere.contains(&lost) && !net.has(2, "bob");
+        net.secs(3);
+        assert_eq!(is_wrongly_confirmed(&net), !has_rule);
+
+        net.streams = true;
+        net.secs(3);
+        assert!(net.node(1).everywhere.contains(&lost) && net.has(2, "bob"));
+    }
+}
+
+#[test]
+fn a_request_from_a_translated_address_does_not_change_the_address_of_a_member() {
+    let mut net = Net::after_secs(2, 3);
+    let from = MemberInfo {
+        address: member_info(9).address,
+        ..member_info(2)
+    };
+    let request = Input::Request {
+        request_id: 2 << 48 | 1,
+        from,
+        request: Request::View.encode(),
+        limit: 1200,
+    };
+    net.input(1, request);
+    let members = net.node(1).gossip.members().map(|(member, ..)| member);
+    assert!(members.eq([member_info(2)]));
+}
+
 #[test]
 fn with_a_log_no_node_is_coherent_before_reading_redis() {
     let mut net = Net::connected(3, &with_log());

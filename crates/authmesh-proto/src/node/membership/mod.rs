@@ -50,6 +50,7 @@ pub(super) struct Membership {
     /// Counts the writes of this node's record.
     sequence: u64,
     is_writing: bool,
+    has_left: bool,
     next_write: Elapsed,
     last_attempt: Elapsed,
     /// `None`: this node is not known to be registered.
@@ -72,6 +73,7 @@ impl Membership {
             register_period: config.register_period,
             sequence: 0,
             is_writing: false,
+            has_left: false,
             next_write: Elapsed::ORIGIN,
             last_attempt: Elapsed::ORIGIN,
             own_record: None,
@@ -85,7 +87,7 @@ impl Membership {
 
     /// When the next write is due.
     pub(super) const fn poll_timeout(&self) -> Elapsed {
-        if self.is_writing {
+        if self.is_writing || self.has_left {
             Elapsed::NEVER
         } else {
             self.next_write
@@ -94,6 +96,16 @@ impl Membership {
 
     pub(super) const fn has_tried_to_register(&self) -> bool {
         self.has_tried
+    }
+
+    /// Whether a renewal is in flight. It could bring the registration back after the node has removed it.
+    pub(super) const fn is_renewing(&self) -> bool {
+        self.is_writing && self.own_record.is_some()
+    }
+
+    /// Ends the writes, because a registration that remains looks like that of a crashed node.
+    pub(super) const fn leave(&mut self) {
+        self.has_left = true;
     }
 
     /// Registers soon, because something has changed that other members need.

@@ -23,6 +23,10 @@ impl Liveness for Other {
         *origin == OTHER && *self == Self::Removed
     }
 
+    fn may_remove_registrations(&self) -> bool {
+        true
+    }
+
     fn silent_runs(&self, _now: Moment, _name: &str, _silent_for: Duration) -> Vec<Origin> {
         Vec::from_iter((*self == Self::Silent).then_some(OTHER))
     }
@@ -78,6 +82,18 @@ fn a_node_registers_every_ten_seconds() {
         (try_register(&mut membership, 9), try_register(&mut membership, 10)),
         (false, true)
     );
+}
+
+#[test]
+fn a_node_that_has_left_does_not_register_again() {
+    let mut membership = registered_at(0);
+    assert!(try_register(&mut membership, 10) && membership.is_renewing());
+    on_written(&mut membership, 10, true);
+    assert!(!membership.is_renewing());
+
+    membership.leave();
+    membership.register_soon();
+    assert!(!try_register(&mut membership, 30));
 }
 
 #[test]

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use authmesh_core::ports::{
-    BoxFuture, Gossip, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipSeeds, GossipStream, PortError,
+    BoxFuture, Gossip, GossipCensus, GossipCounts, GossipEvent, GossipNode, GossipPeer, GossipSeeds, GossipStream,
+    PortError,
 };
 
 use crate::faults::stream::{FaultyStream, MessageKind};
@@ -77,6 +78,10 @@ impl<T: Gossip + ?Sized + 'static> Gossip for Faulty<T> {
 
     fn seeds(&self) -> Option<GossipSeeds> {
         self.inner.seeds()
+    }
+
+    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>> {
+        self.inner.census(members)
     }
 
     fn counts(&self) -> GossipCounts {

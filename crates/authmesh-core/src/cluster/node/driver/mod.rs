@@ -29,7 +29,7 @@ use tokio_stream::StreamExt as _;
 use tracing::{Instrument as _, Span};
 
 use super::Node;
-use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open};
+use super::gossip::{RejectionLogger, TARGET, exchange, from_gossip, open, take_census};
 use super::redis_call::call_redis;
 use crate::base::reports::Topic;
 use crate::base::telemetry::span;
@@ -271,6 +271,12 @@ impl Driver {
                 request,
                 by_stream,
             } => self.send_request(exchange, to, request, by_stream),
+            Message::Census(members) => {
+                let node = Arc::clone(&self.node);
+                let to_result = |census| JobResult::Input(Box::new(Input::Gossip(gossip::Input::Census(census))));
+                let job = async move { to_result(take_census(&node, &members).await) };
+                self.jobs.spawn(to_result(None), job);
+            }
         }
     }
 

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_proto::gossip;
-use authmesh_proto::ident::{ChannelId, Origin, StatementId};
+use authmesh_proto::ident::{ChannelId, StatementId};
 use authmesh_proto::log_reader::{self, Refused};
 use authmesh_proto::node::Report;
 
 use super::{Driver, repair_span};
 use crate::base::reports::ChannelEvent;
 use crate::cluster::node::Node;
-use crate::cluster::node::gossip::TARGET;
+use crate::cluster::node::gossip::{TARGET, describe_silence};
 
 const REPORT_PERIOD: Duration = Duration::from_millis(250);
 
@@ -76,21 +76,6 @@ fn statement_label(name: &StatementId) -> String {
     format!("{}/{}/{}", hex::encode(name.origin.0), name.channel, name.counter)
 }
 
-fn warn_of_dropped_unconfirmed(node: &Node, origin: &Origin) {
-    let name = node
-        .machine()
-        .gossip()
-        .and_then(|gossip| gossip.dropped_unconfirmed(origin).map(str::to_owned));
-    if let Some(name) = name {
-        tracing::warn!(
-            target: TARGET,
-            %name,
-            "removed a member that has not confirmed this node and no longer registers in Redis. It has probably \
-             crashed. If it still runs, stop it or restore its connections, because it may accept revoked tokens"
-        );
-    }
-}
-
 fn report_gossip(node: &Node, event: &gossip::Event) {
     let counters = &node.counters;
     match event {
@@ -99,17 +84,18 @@ fn report_gossip(node: &Node, event: &gossip::Event) {
         }
         gossip::Event::Left(origin) => {
             tracing::info!(target: TARGET, origin = hex::encode(origin.0), "a member was removed from this node's member list");
-            warn_of_dropped_unconfirmed(node, origin);
         }
         gossip::Event::Skipped(members) => {
             let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
             tracing::warn!(
                 target: TARGET,
                 names = %names.join(", "),
-                "stopped waiting for members that respond neither by gossip nor through Redis. They have probably \
-                 crashed. If they still run, stop them or restore their connections, because they may accept revoked \
-                 tokens"
+                "stopped waiting for members that respond neither by gossip nor through Redis. They have crashed, or \
+                 are blind"
             );
+        }
+        gossip::Event::Awaits(silent) => {
+            tracing::warn!(target: TARGET, "this node stays blind: {}", describe_silence(silent))
         }
         gossip::Event::SelfJoined => {
             tracing::info!(target: TARGET, "every responding member has added this node to its member list; this node can now become coherent")

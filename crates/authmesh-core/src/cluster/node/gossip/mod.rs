@@ -22,6 +22,7 @@ use crate::base::telemetry::{Timing, attr_value};
 use crate::ports::{DatagramSeal, GossipEvent, GossipNode, GossipPeer, GossipStream, PortError};
 
 pub(super) use rejections::RejectionLogger;
+pub(super) use report::describe_silence;
 pub use report::{GossipHealth, GossipStats};
 pub(super) use sync_watch::SyncWatch;
 
@@ -165,6 +166,13 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
     ];
     node.record_timing(Timing::GossipExchange, timer, &attributes);
     response
+}
+
+/// Returns `None` if the census has failed.
+pub(super) async fn take_census(node: &Node, members: &[String]) -> Option<gossip::Census> {
+    let members = members.iter().filter_map(|address| address.parse().ok());
+    let census = node.gossip()?.census(members.collect());
+    tokio::time::timeout(EXCHANGE_TIMEOUT, census).await.ok()?.ok()
 }
 
 impl Node {

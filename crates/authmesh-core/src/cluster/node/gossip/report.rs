@@ -1,6 +1,6 @@
 //! Reports the state of gossip to operators.
 
-use authmesh_proto::gossip::Gossip;
+use authmesh_proto::gossip::{Gossip, MemberInfo, SilentAddress};
 use serde::Serialize;
 
 use crate::cluster::node::Node;
@@ -89,7 +89,31 @@ impl GossipStats {
     }
 }
 
+/// Says why these addresses keep a node blind, and how to end the wait for each.
+pub(in crate::cluster::node) fn describe_silence(silent: &[SilentAddress]) -> String {
+    let to_command = |member: &MemberInfo| {
+        let incarnation = hex::encode(member.origin.0);
+        format!("{}: `authmesh members forget {incarnation}`", member.name)
+    };
+    let to_entry = |SilentAddress { address, members }: &SilentAddress| match members.as_slice() {
+        [] => format!("{address} (only a seed lists it: remove it from DNS)"),
+        _ => format!(
+            "{address} ({})",
+            Vec::from_iter(members.iter().map(to_command)).join(", ")
+        ),
+    };
+    format!(
+        "nodes that have not admitted this one may be running at silent addresses. Remove those that have stopped: {}",
+        Vec::from_iter(silent.iter().map(to_entry)).join(", ")
+    )
+}
+
 impl Node {
+    pub(crate) fn silent_addresses(&self) -> Vec<SilentAddress> {
+        let machine = self.machine();
+        machine.gossip().map(Gossip::silent_addresses).unwrap_or_default()
+    }
+
     pub(crate) fn gossip_health(&self) -> Option<GossipHealth> {
         let now = self.monotonic_now();
         let machine = self.machine();
