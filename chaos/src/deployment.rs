@@ -421,13 +421,22 @@ impl Deployment {
             .filter(|_| has_seeds)
             .map(ToString::to_string)
             .collect();
+        self.set_identity(node, &format!("n{node}-{port}"), address, &seeds);
+    }
 
+    pub fn gossip_address(&self, node: usize) -> SocketAddr {
+        self.gossip_addresses[node]
+    }
+
+    /// Sets the name, the gossip address and the seeds for the next starts of a stopped node.
+    pub fn set_identity(&mut self, node: usize, name: &str, address: SocketAddr, seeds: &[String]) {
+        self.gossip_addresses[node] = address;
         let file = self.fleet.node(node).config_file();
         let config = std::fs::read_to_string(&file).expect("the node's configuration");
         let lines: Vec<String> = config
             .lines()
             .map(|line| match line.split_once(" = ") {
-                Some(("node", _)) => format!("node = \"n{node}-{port}\""),
+                Some(("node", _)) => format!("node = {name:?}"),
                 Some((key @ ("bind" | "advertise"), _)) => format!("{key} = \"{address}\""),
                 Some(("seeds", _)) => format!("seeds = {seeds:?}"),
                 _ => line.to_owned(),

@@ -80,14 +80,21 @@ impl NodeClient {
 
     /// Whether a revocation is committed, and its receipt lists no node as missing.
     pub async fn revokes_everywhere(&self, body: &Value) -> bool {
+        let receipt = self.receipt_for(body).await;
+        receipt.is_some_and(|receipt| receipt["state"] == "committed" && receipt["missing"] == json!([]))
+    }
+
+    /// Like [`Self::revokes_everywhere`], but crashed members may be missing from the receipt.
+    pub async fn signs_out(&self, body: &Value) -> bool {
+        let receipt = self.receipt_for(body).await;
+        // The receipts of the services have no field `succeeded`.
+        receipt.is_some_and(|receipt| receipt["state"] == "committed" && receipt["succeeded"] != false)
+    }
+
+    async fn receipt_for(&self, body: &Value) -> Option<Value> {
         let request = self.admin_request(Method::POST, "/v1/revocations");
-        let response = try_send(request.timeout(REQUEST_TIMEOUT).json(body)).await.ok();
-        response
-            .filter(|response| response.status == 200)
-            .is_some_and(|response| {
-                let receipt = response.json();
-                receipt["state"] == "committed" && receipt["missing"] == json!([])
-            })
+        let response = try_send(request.timeout(REQUEST_TIMEOUT).json(body)).await.ok()?;
+        (response.status == 200).then(|| response.json())
     }
 
     /// Sends several revocations in one request, which takes effect completely or not at all.

@@ -14,6 +14,7 @@
 //! | `clocks` | clocks show the wrong time |
 //! | `nodes` | authmesh nodes are starved of CPU time, restarted, or replaced |
 //! | `failover` | the servers that the workers follow fail in turn |
+//! | `silence` | new nodes start while the earlier ones are silent |
 //! | `random` | random combinations |
 
 mod clocks;
@@ -28,6 +29,7 @@ mod random;
 mod recheck;
 mod redis;
 mod rollouts;
+mod silence;
 mod stale;
 mod topology;
 
@@ -65,6 +67,7 @@ pub fn all() -> Vec<Scenario> {
         hostile::scenarios(),
         nodes::scenarios(),
         failover::scenarios(),
+        silence::scenarios(),
         random::scenarios(),
         vec![crate::busy::SCENARIO],
     ]

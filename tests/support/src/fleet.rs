@@ -172,6 +172,11 @@ impl Fleet {
         *state = NodeState::Running;
     }
 
+    /// The program for the next start of a node.
+    pub fn program(&self, index: usize) -> &Program {
+        &self.programs[index]
+    }
+
     /// Sets the program for the next start of a node.
     pub fn install(&mut self, index: usize, program: Program) {
         self.programs[index] = program;

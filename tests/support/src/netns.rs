@@ -156,6 +156,15 @@ impl Namespaces {
         Ipv4Addr::new(10, high, low, HOST_OCTET)
     }
 
+    /// Gives a namespace another address, and returns it.
+    pub fn add_second_address(&self, index: usize) -> Ipv4Addr {
+        let address = Ipv4Addr::from_bits(self.address(index).to_bits() + MAX_NAMESPACES as u32);
+        let with_prefix = format!("{address}/24");
+        ip(&["-n", &self.name(index), "addr", "add", &with_prefix, "dev", "eth0"])
+            .unwrap_or_else(|why| panic!("{why}"));
+        address
+    }
+
     /// Creates a command that runs in a namespace, and ends with this process like [`process::command`].
     pub fn command(&self, index: usize, program: impl AsRef<OsStr>) -> Command {
         let mut command = process::command(system_program("ip").unwrap_or_else(|| "ip".into()));
@@ -189,6 +198,14 @@ impl Namespaces {
         let source = self.address(from);
         let random = format!("-m statistic --mode random --probability {probability:.6}");
         self.iptables_or_panic(to, &format!("-A {FAULT_CHAIN} -s {source} {random} -j DROP"));
+    }
+
+    /// Drops everything that is sent to a port at the first address of a namespace, as if its machine were off.
+    pub fn silence_port(&self, index: usize, port: u16) {
+        for protocol in ["tcp", "udp"] {
+            let destination = format!("-p {protocol} -d {} --dport {port}", self.address(index));
+            self.iptables_or_panic(index, &format!("-A {FAULT_CHAIN} {destination} -j DROP"));
+        }
     }
 
     /// Resets TCP connections from `from` to `to`.
