@@ -64,7 +64,8 @@ class Container:
         pre_stop = min(
             grace_seconds, self._spec.get("lifecycle", {}).get("preStop", {}).get("sleep", {}).get("seconds", 0)
         )
-        for timeout, next_signal in ((pre_stop, signal.SIGTERM), (max(2, grace_seconds - pre_stop), signal.SIGKILL)):
+        steps = ((pre_stop, signal.SIGTERM), (max(2, grace_seconds - pre_stop), signal.SIGKILL))
+        for timeout, next_signal in steps if grace_seconds else ((0, signal.SIGKILL),):
             try:
                 self._process.wait(timeout)
             except subprocess.TimeoutExpired:

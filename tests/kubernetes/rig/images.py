@@ -8,6 +8,7 @@ import conda
 
 PROGRAMS = ("valkey-server", "valkey-cli")
 # The repository under which the rig offers the program in $AUTHMESH_BIN, with any tag.
+# Only the tag `previous` has the program in $AUTHMESH_PREVIOUS_BIN.
 AUTHMESH_REPOSITORY = "registry.example.com/authmesh"
 # Python with the authmesh package in /app.
 SERVICE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-python"
@@ -20,6 +21,8 @@ PYTHON_PACKAGE = Path(__file__).resolve().parents[3] / "clients/python/authmesh"
 def find_files(image: str) -> dict[str, Path] | None:
     """Maps paths in the container to files of this machine. Returns None for an image that cannot be pulled."""
     repository = image.split("@")[0].split(":")[0]
+    if image == f"{AUTHMESH_REPOSITORY}:previous":
+        return {"/usr/local/bin/authmesh": Path(os.environ["AUTHMESH_PREVIOUS_BIN"])}
     if repository == AUTHMESH_REPOSITORY:
         return {"/usr/local/bin/authmesh": Path(os.environ["AUTHMESH_BIN"])}
     if repository == EXAMPLE_REPOSITORY:

@@ -20,6 +20,8 @@ SCENARIOS: list[Scenario] = [
     outages.restart_all_and_scale_up,
     valkey.valkey_lost_servers,
     install.uninstall_and_reinstall,
+    outages.lose_all_pods_of_statefulset,
+    outages.lose_all_pods_of_deployment,
     members.embedded_member,
     install.pending_pods,
     install.helm_test_waits,

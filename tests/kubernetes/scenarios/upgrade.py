@@ -1,5 +1,6 @@
 """Upgrades that change more than a setting."""
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -61,13 +62,16 @@ def check_upgrade_from_previous_chart(release: Release, deploy: Callable[[], obj
     }
     release.start_redis()
     release.chart = extract_chart(release, PREVIOUS_COMMIT)
+    if os.environ.get("AUTHMESH_PREVIOUS_BIN"):
+        release.values["image"]["tag"] = "previous"
     deploy()
+    release.values["image"].pop("tag", None)
     release.revoke("bob")
     before = read_stable_state(release)
     assert "NetworkPolicy/authmesh" in before, list(before)
 
     release.chart = current_chart
-    # A new image would also replace the pods.
+    # This replaces the pods even if the image stays.
     release.values["config"]["log"] = {"format": "text"}
     # A later patch could repair the ports, or damage them.
     for _ in range(2):
