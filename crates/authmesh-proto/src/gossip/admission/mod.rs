@@ -55,8 +55,7 @@ pub(super) struct Surroundings<'a> {
 impl Surroundings<'_> {
     /// Such a member may be too new to be a witness.
     fn has_coherent_member(self) -> bool {
-        let mut members = self.members.values();
-        members.any(|member| member.is_up && member.joined && member.coherent)
+        self.members.values().any(Member::is_up_and_coherent)
     }
 }
 

@@ -4,7 +4,6 @@ use core::time::Duration;
 
 use super::net::{Net, expecting, member_info, other_run};
 use super::{GossipConfig, Input, MemberInfo, Moment, SECOND, with_log};
-use crate::gossip::message::Request;
 use crate::gossip::{Event, Registered};
 use crate::ident::Origin;
 
@@ -174,13 +173,7 @@ fn a_request_without_a_name_keeps_the_members_name() {
             name: Default::default(),
             ..member_info(3)
         };
-        let asked = Input::Request {
-            request_id: 3 << 48 | 999_999,
-            from,
-            request: Request::View.encode(),
-            limit: 1200,
-        };
-        net.input(number, asked);
+        net.request_view(number, from);
         let names = net
             .node(number)
             .gossip

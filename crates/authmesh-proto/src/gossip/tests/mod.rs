@@ -270,22 +270,29 @@ fn a_lost_statement_invalidates_its_channel() {
     assert!(net.coherent(2));
 }
 
-/// Node 1 is one cluster. In a second one, node 2 gives up on a revocation of node 1, and node 3 adopts its counters.
+/// Node 1 is one cluster. In a second one, node 2 gives up on a revocation of node 1. Returns the network of the second
+/// cluster, the nodes of the first one, and that revocation.
+fn second_cluster_with_lost_revocation() -> (Net, BTreeMap<u8, net::GossipNode>, StatementId) {
+    let mut net = Net::after_secs(1, 3);
+    let lost = net.revoke(1, "bob");
+    let mut bodies = (0..=u8::MAX).map(|byte| StatementBody::KeyInvalidation(EntryName([byte; 32])));
+    let body = bodies.find(|body| body.slot().channel == lost.channel).unwrap();
+    let id = net.state(1, body.clone());
+    net.secs(1);
+    let first_cluster = core::mem::take(&mut net.nodes);
+
+    net.start(2, config());
+    net.input(2, broadcast_of(&Statement { id, body }));
+    net.secs(8);
+    assert!(net.node(2).events.contains(&Event::LostStatement(lost)));
+    (net, first_cluster, lost)
+}
+
+/// Node 3 adopts the counters of node 2.
 #[test]
 fn a_lost_revocation_is_fetched_from_a_new_member() {
     for (survivor, stopped) in [(2, 3), (3, 2)] {
-        let mut net = Net::after_secs(1, 3);
-        let lost = net.revoke(1, "bob");
-        let mut bodies = (0..=u8::MAX).map(|byte| StatementBody::KeyInvalidation(EntryName([byte; 32])));
-        let body = bodies.find(|body| body.slot().channel == lost.channel).unwrap();
-        let id = net.state(1, body.clone());
-        net.secs(1);
-        let first_cluster = core::mem::take(&mut net.nodes);
-
-        net.start(2, config());
-        net.input(2, broadcast_of(&Statement { id, body }));
-        net.secs(8);
-        assert!(net.node(2).events.contains(&Event::LostStatement(lost)));
+        let (mut net, first_cluster, lost) = second_cluster_with_lost_revocation();
         net.start(3, config());
         net.secs(3);
         net.nodes.remove(&stopped);
@@ -305,20 +312,10 @@ fn a_lost_revocation_is_fetched_from_a_new_member() {
 #[test]
 fn a_lost_revocation_is_confirmed_only_after_a_full_sync() {
     for has_rule in [true, false] {
-        let mut net = Net::after_secs(1, 3);
-        let lost = net.revoke(1, "bob");
-        let mut bodies = (0..=u8::MAX).map(|byte| StatementBody::KeyInvalidation(EntryName([byte; 32])));
-        let body = bodies.find(|body| body.slot().channel == lost.channel).unwrap();
-        let id = net.state(1, body.clone());
-        net.secs(1);
-        let first_cluster = core::mem::take(&mut net.nodes);
-
-        net.start(2, config());
+        let (mut net, first_cluster, lost) = second_cluster_with_lost_revocation();
         if !has_rule {
             net.node_mut(2).gossip.disable_rule(GossipRule::SyncBeforeConfirming);
         }
-        net.input(2, broadcast_of(&Statement { id, body }));
-        net.secs(8);
 
         net.nodes.extend(first_cluster);
         net.streams = false;
@@ -343,13 +340,7 @@ fn a_request_from_a_translated_address_does_not_change_the_address_of_a_member()
         address: member_info(9).address,
         ..member_info(2)
     };
-    let request = Input::Request {
-        request_id: 2 << 48 | 1,
-        from,
-        request: Request::View.encode(),
-        limit: 1200,
-    };
-    net.input(1, request);
+    net.request_view(1, from);
     let members = net.node(1).gossip.members().map(|(member, ..)| member);
     assert!(members.eq([member_info(2)]));
 }
