@@ -68,13 +68,6 @@ impl AuthMesh {
     /// The former name. Hidden, but stable.
     #[doc(hidden)]
     #[must_use]
-    pub fn may_send(&self, kind: u16) -> bool {
-        self.cluster_supports(kind)
-    }
-
-    /// The former name. Hidden, but stable.
-    #[doc(hidden)]
-    #[must_use]
     pub fn forgets_at_restart(&self) -> bool {
         self.loses_revocations_on_restart()
     }

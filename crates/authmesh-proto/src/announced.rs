@@ -1,16 +1,14 @@
 //! Extra values that a member announces to other members, such as its clock and maximum token lifetime.
 //!
-//! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Members of
-//! older releases parse messages strictly, so a new field would break them. But each kind is a `u16`, and they ignore
-//! unknown numbers in that list, so numbers that no kind uses can carry other information.
+//! Each member announces a list of the message kinds that it knows ([`KINDS`](crate::statement::KINDS)). Members parse
+//! messages strictly, so a new field would break a rolling upgrade. But each kind is a `u16`, and members ignore unknown
+//! numbers in that list, so numbers that no kind uses can carry other information.
 //!
 //! | number | meaning |
 //! | --- | --- |
 //! | pairs of `0x6000` + 13 bits | the hashes of the name and then of the keys of the issuer whose tokens have no `iss` |
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
-//! | `0x9000` | the member can read introspection responses in the packed L2 encoding |
-//! | `0x9001` | the member issues no token that a revocation covers |
-//! | `0x9002` | the member counts invalidations apart from revocations |
+//! | `0x9000` to `0x9002` | constant: see [`FEATURES`] |
 //! | twice `0xa000` + 13 bits | the hash of an issuer at whose provider the member signs users out |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
@@ -30,16 +28,15 @@ const TAG_MASK: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
-/// Announces that a member can read packed introspection responses in L2. Older members treat them as misses.
-pub const PACKED_RESPONSES: u16 = 0x9000;
+/// Every member announces these numbers. The previous release treats a member without them as outdated.
+pub const FEATURES: [u16; 3] = [0x9000, 0x9001, NEWEST_FEATURE];
+const NEWEST_FEATURE: u16 = 0x9002;
 
-/// Announces that a member waits for a revocation's cutoff before it issues a token. Older members expect the revoking
-/// call to wait.
-pub const ISSUES_AFTER_CUTOFF: u16 = 0x9001;
-
-/// Announces that a member counts invalidations apart from revocations, and that it applies the L1 rule for lost writes
-/// at an empty log-only entry. Older members count tags as revocations, and keep their L1 at such an entry.
-pub(crate) const SEPARATE_INVALIDATIONS: u16 = 0x9002;
+/// Whether a member's list shows that it is too old for this cluster. An empty list has not arrived yet.
+#[must_use]
+pub fn is_outdated(kinds: &[u16]) -> bool {
+    !kinds.is_empty() && !kinds.contains(&NEWEST_FEATURE)
+}
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.
 pub const LONGEST_HOURS: u16 = 168;
@@ -50,7 +47,7 @@ pub fn lifetime(hours: u16) -> u16 {
     LIFETIME_TAG + hours.clamp(1, LONGEST_HOURS)
 }
 
-/// The token lifetime that a member announces, in hours. `None`: the member's release predates this value.
+/// The token lifetime that a member announces, in hours.
 #[must_use]
 pub fn lifetime_in(kinds: &[u16]) -> Option<u16> {
     let mut hours = kinds.iter().filter_map(|number| number.checked_sub(LIFETIME_TAG));
@@ -155,7 +152,7 @@ mod tests {
         for hours in 1..=LONGEST_HOURS {
             for now in [0, 59, 60, 1_800_000_000, 4_000_000_000] {
                 let [low, high] = clock(now);
-                let kinds = with(&[low, high, PACKED_RESPONSES, lifetime(hours)]);
+                let kinds = with(&[low, high, NEWEST_FEATURE, lifetime(hours)]);
                 assert_eq!(
                     (lifetime_in(&kinds), clock_in(&kinds)),
                     (Some(hours), Some(now / 60 * 60))

@@ -7,8 +7,4 @@ pub use crate::gossip::unlogged::UnloggedChannels;
 pub use crate::keys::wait::{Fetcher, KeyWait};
 pub use crate::log_reader::io::Continuity;
 pub use crate::node::tables::HISTORY_ENTRIES;
-pub use crate::node::tag_limit::TagLimit;
 pub use crate::revocations::tags::is_provably_invalidated;
-
-/// A member [announces](crate::announced) this if it counts invalidations apart from revocations.
-pub const SEPARATE_INVALIDATIONS: u16 = crate::announced::SEPARATE_INVALIDATIONS;

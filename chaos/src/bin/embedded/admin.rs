@@ -154,9 +154,7 @@ impl RevokeRequest {
 fn error_status(error: &RevokeError) -> StatusCode {
     match error {
         RevokeError::Token(error) if error.fault() == Fault::Service => StatusCode::SERVICE_UNAVAILABLE,
-        RevokeError::Busy | RevokeError::Full { .. } | RevokeError::ShutDown | RevokeError::UnknownKind { .. } => {
-            StatusCode::SERVICE_UNAVAILABLE
-        }
+        RevokeError::Busy | RevokeError::Full { .. } | RevokeError::ShutDown => StatusCode::SERVICE_UNAVAILABLE,
         _ => StatusCode::BAD_REQUEST,
     }
 }

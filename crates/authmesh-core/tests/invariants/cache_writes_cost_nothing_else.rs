@@ -308,30 +308,6 @@ fn new_epochs(site: &Site) -> Vec<ChannelId> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_older_member_without_gossip_gets_an_epoch_even_if_it_registers_later() {
-    let (testbed, site) = lone_site().await;
-    let channel = drop_an_invalidation(&site).await;
-    pass(SETTLED_WITHIN).await;
-    assert_eq!(new_epochs(&site), []);
-
-    testbed.announce_old_member(&site, "0.1.0", KINDS.to_vec()).await;
-    pass(3 * SETTLED_WITHIN).await;
-    assert_eq!(new_epochs(&site), [channel]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_older_member_gets_an_epoch_after_its_registration_has_lapsed() {
-    let (testbed, site) = lone_site().await;
-    testbed.announce_old_member(&site, "0.1.0", KINDS.to_vec()).await;
-    pass(Duration::from_secs(70)).await;
-    assert!(site.sees("old").await.is_none());
-
-    let channel = drop_an_invalidation(&site).await;
-    pass(SETTLED_WITHIN).await;
-    assert_eq!(new_epochs(&site), [channel]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_epoch_replaces_a_flush_that_the_adapter_lacks() {
     let (_testbed, site) = lone_site().await;
     let _unsupported = site.wire.faults().on(Op::FlushL2).alter(|_, reply| {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
-use authmesh_core::{Builder, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
+use authmesh_core::{Builder, Claim, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
 use tokio::time::Instant;
 
 use crate::support::{Site, TestIssuer, Testbed, Wire, builder, eventually, faulty_wire, node_through, pass, until};
@@ -119,30 +119,25 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     assert_eq!(state().await, CommitState::Committed);
 }
 
-/// A member that meets a kind of statement that it does not know turns blind.
 #[tokio::test(start_paused = true)]
-async fn no_statement_is_made_that_a_member_does_not_know() {
-    const KEY_INVALIDATION: u16 = 1;
-    const REVOCATION: u16 = 2;
-    const NEW: u16 = 5;
+async fn an_outdated_member_is_named_while_it_is_registered_and_blocks_no_sign_out() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    assert!(a.mesh.cluster_supports(KEY_INVALIDATION));
-    assert!(a.mesh.cluster_supports(REVOCATION));
-    assert!(!a.mesh.cluster_supports(NEW));
+    let outdated_members = || -> Vec<_> {
+        let problems = a.mesh.health().problems.into_iter();
+        let problems = problems.filter(|problem| problem.kind == "member_outdated");
+        problems.filter_map(|problem| problem.subject).collect()
+    };
+    assert_eq!(outdated_members(), [""; 0]);
 
-    testbed.announce_old_member(&a, "0.0.9", vec![KEY_INVALIDATION]).await;
-    assert!(a.mesh.cluster_supports(KEY_INVALIDATION));
-    assert!(!a.mesh.cluster_supports(REVOCATION));
-    let refused = a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice")).await;
-    assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: REVOCATION });
-    assert_eq!(a.mesh.stats().revocations(), 0, "nothing was revoked");
+    testbed.announce_outdated_member(&a).await;
+    assert_eq!(outdated_members(), ["old"]);
+    a.mesh
+        .revoke(Claim::new(testbed.issuer.url(), "/org", "acme"))
+        .await
+        .unwrap();
 
     pass(Duration::from_secs(40)).await;
-    a.mesh.members().await.unwrap();
-    assert!(
-        a.mesh.cluster_supports(REVOCATION),
-        "its record no longer changes, so it is not live"
-    );
+    assert_eq!(outdated_members(), [""; 0]);
 }
 
 /// Receipts without gossip wait for registered members. That of a former start goes early, and if the start still runs,

@@ -12,9 +12,6 @@ use serde_json::{Value, json};
 
 use crate::support::{Site, Testbed, accepted, builder, eventually, is_revoked, join, pass, until};
 
-/// The kind of the statements that only newer versions know.
-const EXTENDED: u16 = 4;
-
 /// Alice's tokens for two apps, in two organizations, and one of bob.
 fn tokens(testbed: &Testbed) -> [String; 4] {
     [
@@ -36,15 +33,7 @@ async fn sites(testbed: &Testbed) -> [Site; 3] {
             .await,
     ];
     Testbed::settled(&sites).await;
-    knows_members(&sites[0].mesh).await;
     sites
-}
-
-async fn knows_members(mesh: &AuthMesh) {
-    until("all members are known to understand it", || {
-        mesh.cluster_supports(EXTENDED)
-    })
-    .await;
 }
 
 async fn revoked(mesh: &AuthMesh, tokens: &[String]) -> Vec<bool> {
@@ -164,7 +153,6 @@ async fn extended_revocations_are_restored_from_disk_with_their_claims() {
             .snapshot(folder.path().join("marks"))
     };
     let a = join(keeping(), &testbed.cluster).await;
-    knows_members(&a).await;
     let issuer = testbed.issuer.url();
     a.revoke(Claim::new(issuer, "/groups", "admin")).await.unwrap();
     a.revoke(Subject::new(issuer, "bob")).await.unwrap();
@@ -277,23 +265,6 @@ async fn revocations_that_are_made_together_share_the_limit_of_claims() {
     let two_new = a.mesh.revoke(claim(31).only(claim(32))).await;
     assert!(matches!(two_new, Err(RevokeError::BadValue(_))), "{two_new:?}");
     a.mesh.revoke(claim(31).only(claim(0))).await.unwrap();
-}
-
-/// An older node cannot obey them, and would turn blind.
-#[tokio::test(start_paused = true)]
-async fn extended_revocations_need_support_from_every_member() {
-    let testbed = Testbed::new();
-    let [a, ..] = sites(&testbed).await;
-    testbed.announce_old_member(&a, "0.1.0", vec![1, 2, 3]).await;
-    let issuer = testbed.issuer.url();
-    let refused = a.mesh.revoke(Claim::new(issuer, "/org", "acme")).await;
-    assert_eq!(refused.unwrap_err(), RevokeError::UnknownKind { kind: EXTENDED });
-    a.mesh.revoke(Subject::new(issuer, "alice")).await.unwrap();
-
-    // A node whose record does not change is not live.
-    pass(Duration::from_secs(40)).await;
-    knows_members(&a.mesh).await;
-    a.mesh.revoke(Claim::new(issuer, "/org", "acme")).await.unwrap();
 }
 
 /// The claims of a token are data: whatever they contain matches only itself.

@@ -1,6 +1,5 @@
 //! Invalidated tags have their own limit, and never take the room of revocations.
 
-use authmesh_core::proto::statement::KINDS;
 use authmesh_core::{CommitState, Subject};
 
 use super::pair::{Transport, pair_with};
@@ -54,28 +53,4 @@ async fn tags_leave_all_the_room_to_sign_outs_and_a_clear_always_fits() {
     sign_out(LIMIT).await.unwrap_err();
     assert!(a.cache.clear().await.unwrap());
     assert!(a.mesh.clear().await.unwrap());
-}
-
-#[tokio::test(start_paused = true)]
-async fn beside_an_older_node_tags_and_revocations_share_90_percent() {
-    let testbed = Testbed::new();
-    let site = testbed
-        .site_with("a", |builder, _| builder.max_revocations(LIMIT))
-        .await;
-    let cache = cache(&site.mesh);
-    site.mesh
-        .revoke(Subject::new(testbed.issuer.url(), "bob"))
-        .await
-        .unwrap();
-    testbed.announce_old_member(&site, "0.1.0", KINDS.to_vec()).await;
-    cache.insert(KEY, value("old")).await.unwrap();
-
-    invalidate_tags(&cache, 0..8).await;
-    assert!(cache.exists(KEY).await);
-    invalidate_tags(&cache, 8..9).await;
-    assert!(!cache.exists(KEY).await);
-    assert!(lists_problem(&site.mesh));
-
-    pass(120 * SECOND).await;
-    assert!(!lists_problem(&site.mesh), "the older node's registration has expired");
 }

@@ -148,16 +148,15 @@ impl Testbed {
         .await;
     }
 
-    /// Registers a member `old` that knows only these kinds of statements, and waits until `seen_by` has read its
-    /// record.
-    pub(crate) async fn announce_old_member(&self, seen_by: &Site, version: &str, statement_kinds: Vec<u16>) {
+    /// Registers a member `old` that announces no features, and waits until `seen_by` has read its record.
+    pub(crate) async fn announce_outdated_member(&self, seen_by: &Site) {
         let id = [9; 16];
         let record = MemberRecord {
             name: "old".into(),
             address: String::new(),
-            version: version.into(),
+            version: "0.0.9".into(),
             wire_versions: vec![1],
-            statement_kinds,
+            statement_kinds: vec![1, 2, 3],
             sequence: 1,
             gossip: String::new(),
             view: Vec::new(),

@@ -10,13 +10,10 @@ use crate::announced;
 use crate::time::{Moment, Unix};
 
 impl Gossip {
-    /// What this node announces in each response: the configured list, and its clock (`wall`). Only a node that
-    /// simulates an older release has no token lifetime in its list, and such a release announces no clock either.
+    /// What this node announces in each response: the configured list, and its clock (`wall`).
     pub(super) fn announcement(&self, wall: Unix) -> Speaks {
         let mut speaks = self.config.speaks.clone();
-        if announced::lifetime_in(&speaks.kinds).is_some() {
-            speaks.kinds.extend(announced::clock(wall));
-        }
+        speaks.kinds.extend(announced::clock(wall));
         speaks
     }
 
@@ -24,12 +21,12 @@ impl Gossip {
         application.write(&mut self.config.speaks.kinds);
     }
 
-    /// The list of kinds of each member that has announced one.
-    pub fn announced_kinds(&self) -> impl Iterator<Item = &[u16]> {
+    /// The name and the list of kinds of each member that has announced one.
+    pub fn announcements(&self) -> impl Iterator<Item = (&str, &[u16])> {
         self.view
             .iter()
-            .map(|(_, member)| member.speaks.kinds.as_slice())
-            .filter(|kinds| !kinds.is_empty())
+            .map(|(_, member)| (member.name.as_str(), member.speaks.kinds.as_slice()))
+            .filter(|(_, kinds)| !kinds.is_empty())
     }
 
     /// The median of the members' wall clocks, so that one wrong clock cannot decide. The result is a lower bound,

@@ -1,19 +1,17 @@
 //! Remembers gone runs, and computes the digests by which nodes compare their views.
 //!
 //! Normally, a view's digest hashes only its members. Nodes need not agree on the gone runs, because each node keeps
-//! a bounded list and evicts different ones. Older releases compare the gone runs too, so they get a digest of both.
+//! a bounded list and evicts different ones. A member that may have missed a removal gets a digest of both.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use core::time::Duration;
 
 use super::Gossip;
-use super::view::View;
+use super::view::{Member, View};
 use crate::ident::Origin;
 use crate::time::Moment;
 
 pub(super) const MAX_GONE: usize = 4096;
-/// A feature flag in a member's list of supported versions (`speaks`): the member compares views by members only.
-pub(super) const COMPARES_MEMBERS: u8 = 128;
 
 #[derive(Debug, Clone)]
 pub(super) struct GoneRuns {
@@ -21,8 +19,6 @@ pub(super) struct GoneRuns {
     /// The runs that can be evicted, oldest first.
     by_age: VecDeque<Origin>,
     pub(super) cap: usize,
-    /// Whether the gone runs are part of the comparison of views, as in older releases.
-    are_compared: bool,
     /// The XOR of the digests of all gone runs.
     digest: u64,
 }
@@ -33,7 +29,6 @@ impl Default for GoneRuns {
             origins: BTreeSet::new(),
             by_age: VecDeque::new(),
             cap: MAX_GONE,
-            are_compared: false,
             digest: 0,
         }
     }
@@ -129,11 +124,8 @@ impl View {
     /// that run's lease, and could complete no receipt meanwhile.
     pub(super) fn digest_for(&self, now: Moment, requester: &Origin, lease: Duration) -> u64 {
         let digests = self.digests();
-        let member = self.members.get(requester);
-        let compares_members = member.is_some_and(|member| member.speaks.versions.contains(&COMPARES_MEMBERS));
-        let lists_gone_run = member.is_some_and(|member| member.lists_gone_run);
-        let is_new = member.is_some_and(|member| now.since(member.added_at) < lease);
-        if compares_members && !self.removed.is_unaware(requester) && !lists_gone_run && !is_new {
+        let is_settled = |member: &Member| !member.lists_gone_run && now.since(member.added_at) >= lease;
+        if self.members.get(requester).is_some_and(is_settled) && !self.removed.is_unaware(requester) {
             digests.members
         } else {
             digests.all
@@ -169,9 +161,6 @@ impl View {
     /// response with one value per member can be matched to this node's members by index.
     pub(super) fn has_same_members(&self, from: &Origin, digest: u64) -> bool {
         let digests = self.digests();
-        if self.gone.are_compared {
-            return digests.all == digest;
-        }
         let fetched_view_digests = self.members.get(from).and_then(|member| member.fetched_view_digests);
         digests.matches_digest(digest)
             || fetched_view_digests.is_some_and(|view| view.matches_digest(digest) && view.members == digests.members)
@@ -182,7 +171,7 @@ impl View {
         // Once its list of gone runs is full, a node adds only its former members. Otherwise each new entry would evict
         // an old one, which the node would then learn again from another member, forever.
         let was_member = self.contains(&origin) || self.dropped.contains_key(&origin);
-        if was_member || !self.gone.is_full() || self.gone.are_compared {
+        if was_member || !self.gone.is_full() {
             self.forget(origin);
         }
     }
@@ -193,15 +182,5 @@ impl Gossip {
     #[doc(hidden)]
     pub const fn limit_gone_runs(&mut self, cap: usize) {
         self.view.gone.cap = cap;
-    }
-
-    /// Behaves like an older release that compares views by their gone runs as well. Call it before the first input.
-    #[doc(hidden)]
-    pub fn compare_gone_runs(&mut self) {
-        self.config
-            .speaks
-            .versions
-            .retain(|version| *version != COMPARES_MEMBERS);
-        self.view.gone.are_compared = true;
     }
 }

@@ -3,8 +3,6 @@
 //! ```text
 //! "lost" (4) | start of the flushing node's origin, or zeros (6) | flush number, or end of the epoch (6)
 //! ```
-//!
-//! Older versions take such an ID for a random one, and always invalidate the channel.
 
 use super::message::InvalidationId;
 use crate::ident::{Epoch, Origin};

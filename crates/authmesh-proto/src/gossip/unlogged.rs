@@ -5,8 +5,7 @@ use alloc::vec::Vec;
 
 use crate::ident::{CHANNELS, ChannelId};
 
-/// A channel that only needs a flush is listed a second time, with this offset. Older versions ignore that number, and
-/// take the channel for dirty.
+/// A channel that only needs a flush is listed a second time, with this offset.
 const FLUSH_OFFSET: u8 = CHANNELS as u8;
 
 /// The channels whose L2 may have values that no commit will invalidate.

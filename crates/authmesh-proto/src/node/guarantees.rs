@@ -37,8 +37,6 @@ pub(super) struct Guarantees {
 pub(super) struct Surroundings {
     /// Neither Redis nor gossip is configured.
     pub(super) is_alone: bool,
-    /// A member announces no token lifetime.
-    pub(super) has_older_member: bool,
     /// The wall-clock time of Redis or of the members.
     pub(super) other_time: Option<Unix>,
 }
@@ -86,11 +84,10 @@ impl Guarantees {
 
     /// Calls `publish` with each guarantee that is due. It must apply the guarantee before it returns.
     ///
-    /// **After an upgrade from a version without guarantees**, a node finds members that announce no token lifetime, or
-    /// finds revocations or logs but no guarantee. The lifetimes from before the upgrade are then unknown. So the node
-    /// also publishes a guarantee of the longest possible lifetime, valid for one day, and tokens that were accepted
-    /// before the upgrade stay accepted. However, if the maximum token lifetime is raised during that day,
-    /// nodes assume that the higher limit has always applied.
+    /// **Stored data can have revocations or logs, but no guarantee.** The lifetimes that applied to it are then unknown.
+    /// So the node also publishes a guarantee of the longest possible lifetime, valid for one day, and tokens that were
+    /// accepted before stay accepted. However, if the maximum token lifetime is raised during that day, nodes assume
+    /// that the higher limit has always applied.
     pub(super) fn renew(
         &mut self,
         now: Now,
@@ -126,8 +123,7 @@ impl Guarantees {
             latest: latest_wall_time(now, other_time).saturating_sub(wait_time.as_secs()),
         };
 
-        let is_upgrade = surroundings.has_older_member || has_old_data;
-        let upgrade_guarantee = is_upgrade.then_some((LONGEST_HOURS, GuaranteeTerm::Day));
+        let upgrade_guarantee = has_old_data.then_some((LONGEST_HOURS, GuaranteeTerm::Day));
         for (hours, term) in upgrade_guarantee.into_iter().chain([(own_hours, GuaranteeTerm::Week)]) {
             if let Some(guarantee) = due_guarantee(hours, term, clocks, scope, shared) {
                 publish(guarantee);
@@ -220,7 +216,6 @@ mod tests {
         shared.redis_clock.set(Some(redis_clock));
         let surroundings = Surroundings {
             is_alone: false,
-            has_older_member: false,
             other_time: Some(redis_clock),
         };
         if guarantees.is_check_due(now) {

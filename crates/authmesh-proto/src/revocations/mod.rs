@@ -247,9 +247,22 @@ impl RevocationTable {
         self.cap
     }
 
+    /// Whether the table has as many invalidated tags as it may have revocations. Tags are counted apart, so that they
+    /// never take the room of a revocation.
+    #[must_use]
+    pub fn is_at_tag_limit(&self) -> bool {
+        self.tag_count() >= self.cap
+    }
+
+    /// Whether a tag may be invalidated. If not, the caller clears the tag's namespace, which always fits.
+    #[must_use]
+    pub fn has_room_for_tag(&self, tag: ScopeId) -> bool {
+        !self.is_at_tag_limit() || self.has_tag_invalidation(tag)
+    }
+
     /// Checks that new revocations fit, all or none. Call it before they get their sequence numbers. If a number is
     /// skipped, other nodes assume that they have lost a message. Tags always pass, because they have
-    /// [their own limit](crate::internal::TagLimit).
+    /// [their own limit](Self::has_room_for_tag).
     ///
     /// # Errors
     /// [`Full`] if they would exceed the cap. Those of clients, signing keys and issuers may exceed it by [`RESERVE`].

@@ -71,7 +71,6 @@ struct WireStatement {
 const KIND_KEY_INVALIDATION: u16 = 1;
 const KIND_REVOCATION: u16 = 2;
 /// A [`Revocation`] that revokes nothing, but announces a new JWKS ([`ScopeKind::KeySet`]).
-/// A separate kind lets a sender check that all nodes support it.
 pub const KIND_KEY_SET: u16 = 3;
 /// A revocation that needs wire version 2 (`EXTENDED`): one by a claim, or one with a condition such as "only this
 /// client".
@@ -79,8 +78,6 @@ pub const KIND_EXTENDED: u16 = 4;
 
 /// The statement kinds that this release knows. Each node announces this list to the other nodes.
 pub const KINDS: [u16; 4] = [KIND_KEY_INVALIDATION, KIND_REVOCATION, KIND_KEY_SET, KIND_EXTENDED];
-/// The kinds that every release of authmesh knows, so they are always safe to send.
-pub const FIRST_KINDS: [u16; 3] = [KIND_KEY_INVALIDATION, KIND_REVOCATION, KIND_KEY_SET];
 
 const fn revocation_kind(revocation: &Revocation) -> u16 {
     match (revocation.version(), revocation.kind) {

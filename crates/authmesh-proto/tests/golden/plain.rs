@@ -5,7 +5,7 @@ use authmesh_proto::ident::{Epoch, Nonce};
 use authmesh_proto::log::{LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
 use authmesh_proto::record::{Content, Holder, Record, Stored};
-use authmesh_proto::statement::{FIRST_KINDS, KINDS, Revocation, Statement};
+use authmesh_proto::statement::{KINDS, Revocation, Statement};
 use authmesh_proto::wire;
 
 use super::reader::Reader;
@@ -72,7 +72,6 @@ fn a_revocation_statement() {
 
 #[test]
 fn kinds_are_numbers_that_never_change() {
-    assert_eq!(FIRST_KINDS, [1, 2, 3]);
     assert_eq!(KINDS, [1, 2, 3, 4]);
     let scopes = [
         (ScopeKind::Token, 0),

@@ -418,8 +418,8 @@ impl Node {
                     _ => L2Lookup::Invalid(value),
                 }
             }
-            L2Validity::Unproven | L2Validity::BehindWriter(_) if !self.is_older() => L2Lookup::Unproven(value),
-            L2Validity::Outdated | L2Validity::Unproven | L2Validity::BehindWriter(_) => L2Lookup::Invalid(value),
+            L2Validity::Unproven | L2Validity::BehindWriter(_) => L2Lookup::Unproven(value),
+            L2Validity::Outdated => L2Lookup::Invalid(value),
             L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Behind(_) | L2Validity::Miss => L2Lookup::Miss,
         }
     }

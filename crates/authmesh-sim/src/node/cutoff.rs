@@ -90,10 +90,6 @@ impl Node {
     /// The expiry of a revocation that is created now, and covers the tokens that were issued up to `not_before`.
     #[must_use]
     pub fn revocation_expires(&self, now: Now, not_before: Unix) -> Unix {
-        // The setting is `None` on a node of an older release, which uses only its own clock and token lifetime.
-        if self.machine.config().max_token_lifetime.is_none() {
-            return lifetimes::expires(now.wall.max(not_before), self.max_token_hours);
-        }
         let from = self.machine.latest_wall_time(now, &self.shared).max(not_before);
         self.machine.revocation_expires(now, from, &self.shared)
     }

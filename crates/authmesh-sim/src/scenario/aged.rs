@@ -40,10 +40,6 @@ impl Scenario {
         }
         // A node that joins now copies all revocations from a node that may still have expired ones.
         scenario.faults.push((audit_at, Fault::Join(nodes + 1)));
-        // The first `older_nodes` nodes run an older version, which keeps recommitting expired revocations. They leave.
-        scenario.older_nodes = rng.index(nodes);
-        let departures = (0..scenario.older_nodes).map(|node| (audit_at + RECOVERY_TIME / 2, Fault::Leave(node)));
-        scenario.faults.extend(departures);
         // Gives the last node that joined time to find in the log all revocations that it received by gossip.
         scenario.faults_end = audit_at + 8 * SECOND;
         let last_skip = Fault::FastForward(*pick(&mut rng, &[2, 5]) * HOUR);

@@ -1,5 +1,4 @@
-//! Scenarios in which nodes differ in the longest token lifetime that they accept. Some of these limits are raised, and
-//! nodes of an older version are upgraded.
+//! Scenarios in which nodes differ in the longest token lifetime that they accept. Some of these limits are raised.
 
 use super::gossip::GossipScenario;
 use super::{Fault, Scenario, Transports, pick};
@@ -12,8 +11,6 @@ pub(super) const HOUR: u64 = 3600;
 pub(super) const FIRST_SKIP_AT: Nanos = 8 * SECOND;
 /// How long nodes need to become coherent again after a fast-forward or a restart.
 pub(super) const RECOVERY_TIME: Nanos = 3 * SECOND;
-/// For this many hours after an upgrade, nodes assume that their current limits also applied before the upgrade.
-const UPGRADE_GRACE_HOURS: u64 = 26;
 
 impl Scenario {
     /// A scenario in which tokens live for up to a week. `transports` selects Redis, gossip or both.
@@ -37,19 +34,8 @@ impl Scenario {
             };
             scenario.faults.push((0, Fault::Limit(node, limit)));
         }
-        let has_upgrade = rng.per_mille(400);
-        // Skip the case with a known limitation: an older node with a lower limit makes revocations that expire early.
-        if !(has_upgrade && has_mixed_limits) {
-            scenario.add_revocations(&mut rng, nodes, FIRST_SKIP_AT - RECOVERY_TIME);
-        }
+        scenario.add_revocations(&mut rng, nodes, FIRST_SKIP_AT - RECOVERY_TIME);
         let mut at = scenario.add_skip(FIRST_SKIP_AT, rng.between(1, 40));
-        if has_upgrade {
-            scenario.older_nodes = rng.between(1, nodes as u64) as usize;
-            scenario.upgraded_at = at;
-            at = scenario.restart_all(&mut rng, nodes, at, transports, /* raises_limits */ false);
-            // After 12 s, all nodes have read what the older nodes last wrote to Redis about themselves.
-            at = scenario.add_skip(at + 12 * SECOND, UPGRADE_GRACE_HOURS);
-        }
         if rng.per_mille(500) {
             scenario.add_revocations(&mut rng, nodes, at);
             at += RECOVERY_TIME;

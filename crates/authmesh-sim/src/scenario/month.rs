@@ -59,10 +59,8 @@ pub enum Evidence {
 /// Something that happens to a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterEvent {
-    /// A rolling update to the newest version and the current configuration.
+    /// A rolling update to the current configuration.
     Deployment,
-    /// One node is replaced, to try the newest version.
-    Canary,
     /// The autoscaler adds or removes nodes to reach this number.
     Scale(usize),
     /// This many nodes crash at once, and restart at the same addresses.
@@ -110,8 +108,6 @@ pub struct Month {
     pub replicas: usize,
     /// The maximum token lifetime of each of the two services, in hours.
     pub limits: [u16; 2],
-    /// Whether the first nodes run an older version. The first canary runs the current version.
-    pub is_older: bool,
     /// Whether all but the first nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub is_existing: bool,
     /// Whether the time between windows is fast-forwarded.
@@ -204,15 +200,12 @@ struct MonthPlanner {
 
 impl MonthPlanner {
     fn new(transports: Transports, log_cap: usize, rng: &mut Rng) -> Self {
-        let is_older = rng.per_mille(300);
-        // The two services get different token lifetimes only without older nodes, which ignore other nodes' limits.
-        let is_mixed = !is_older && rng.per_mille(500);
+        let is_mixed = rng.per_mille(350);
         let limits = if is_mixed { [*pick(rng, &[1, 24]), 168] } else { [24; 2] };
         Self {
             month: Month {
                 replicas: rng.between(2, 4) as usize,
                 limits,
-                is_older,
                 is_existing: rng.per_mille(500),
                 fast_forwards: true,
                 windows: Vec::new(),
@@ -232,9 +225,6 @@ impl MonthPlanner {
         self.add_window(day, 3, vec![ClusterEvent::Backup, ClusterEvent::Quiet], rng);
         let daytime_nodes = rng.between(3, MAX_NODES as u64) as usize;
         self.add_window(day, 7, vec![ClusterEvent::Scale(daytime_nodes)], rng);
-        if self.month.is_older && day == 1 {
-            self.add_window(day, 9, vec![ClusterEvent::Canary], rng);
-        }
         let mut deployment = vec![ClusterEvent::Deployment];
         if day == self.limit_change_day || day == self.limit_change_day + 5 {
             let service = rng.index(2);

@@ -42,6 +42,6 @@ impl Scenario {
     /// Whether a full queue can start an epoch, so that the faults alone do not limit their number.
     #[must_use]
     pub const fn overflows_start_epochs(&self) -> bool {
-        self.bounds.queues.is_some() && (self.invalidates_verdicts || self.older_nodes > 0)
+        self.bounds.queues.is_some() && self.invalidates_verdicts
     }
 }

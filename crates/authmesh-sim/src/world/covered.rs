@@ -22,9 +22,8 @@ impl Unchecked {
 
 impl World {
     pub(super) fn check_covered(&mut self, run: RunId) {
-        // An older node neither flushes after a loss nor sends anchors.
-        let has_older_nodes = self.scenario.older_nodes > 0 || self.has_defect(Defect::MissedTagsTrusted);
-        let is_checked = self.has_redis() && !self.month.is_active && !has_older_nodes;
+        // With this defect, nodes send no anchors either.
+        let is_checked = self.has_redis() && !self.month.is_active && !self.has_defect(Defect::MissedTagsTrusted);
         let (Some(unchecked), Some(node)) = (self.unchecked.0.get_mut(&run), &self.hosts[run.0].node) else {
             return;
         };

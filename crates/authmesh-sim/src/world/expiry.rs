@@ -64,9 +64,7 @@ impl World {
         if statement.id.counter != StatementId::RESTATED || expired_secs == 0 {
             return;
         }
-        if self.hosts[node].runs_older_version {
-            self.excuse(Excuse::OlderVersion);
-        } else if expired_secs <= self.expiry_lag(node) + self.rounding_lag(node) {
+        if expired_secs <= self.expiry_lag(node) + self.rounding_lag(node) {
             self.excuse(Excuse::ExpiryWithWrongClock);
         } else if !self.hosts[node].node.as_ref().is_some_and(Node::was_coherent) {
             // The node is starting, and has not yet compared its clock with that of Redis or another node.

@@ -79,7 +79,7 @@ impl World {
             let had_time = host
                 .coherent_since
                 .is_some_and(|since| since + PUBLISHED_WITHIN < self.now);
-            had_time && host.max_token_hours >= hours && !host.runs_older_version && !self.has_misleading_clock(node)
+            had_time && host.max_token_hours >= hours && !self.has_misleading_clock(node)
         });
         if is_due {
             self.wall_time() + MIN_GUARANTEE_SECS
@@ -89,14 +89,14 @@ impl World {
     }
 
     /// Records a new revocation. Earlier tokens that outlive it may be rejected as too long, if no guarantee covered
-    /// their lifetime yet, or if the revoking node runs an older release, which ignores guarantees.
+    /// their lifetime yet.
     pub(super) fn track_revocation(&mut self, node: usize, revocation: &Revocation) {
         let wall = self.wall_time();
         let host = &self.hosts[node];
         // The revocation lives for `hours`, and covers the tokens that were issued up to `cutoff`.
         let (hours, cutoff) = lifetimes::hours_of(revocation);
         for (_, history) in self.lifetimes.range_mut(hours + 1..) {
-            if history.guaranteed_until <= wall || host.runs_older_version {
+            if history.guaranteed_until <= wall {
                 let excused_until = match host.clock_error.ahead_secs > 0 {
                     true => &mut history.cutoff_ahead,
                     false => &mut history.raised_at,

@@ -45,7 +45,6 @@ impl World {
         let (overflow, is_full_of_revocations) = match rejected {
             Rejected::Full(_) => (Overflow::RevocationTable, node.is_table_full_of_revocations()),
             Rejected::Busy => (Overflow::RevocationQueue, node.is_queue_full_of_revocations()),
-            Rejected::UnknownKind(_) => return,
         };
         self.tally.overflows.record(overflow);
 

@@ -117,7 +117,6 @@ fn emptying_redis_repairs_a_backup_that_no_node_can_decrypt() {
 fn with_newcomer(seed: u64, evidence: Evidence) -> Scenario {
     let mut scenario = Scenario::month(seed);
     let month = scenario.month.as_mut().unwrap();
-    month.is_older = false;
     let steps = [ClusterEvent::Partition(60), ClusterEvent::Newcomer(evidence)];
     let windows = (1..).zip(steps).map(|(number, event)| Window {
         at: number * 1800,
@@ -163,7 +162,6 @@ fn newcomers_release_no_waiting_node_in_many_clusters() {
     assert_seeds_hold(0..SEEDS_WITH_NEWCOMER, |seed| {
         let mut scenario = excerpt(seed, 21..28);
         let month = scenario.month.as_mut().unwrap();
-        month.is_older = false;
         let windows = &mut month.windows;
         let is_newcomer = |window: &Window| matches!(window.events[..], [ClusterEvent::Newcomer(_)]);
         let at = windows.iter().position(is_newcomer).unwrap_or(0);

@@ -316,9 +316,6 @@ impl Tokens {
             .await
             .map_err(|batch| batch.error)?;
 
-        if self.0.mesh.sign_outs().has_member_that_ignores_cutoffs() {
-            self.wait_for_sign(owner).await;
-        }
         Ok(receipts.iter().all(|receipt| receipt.state == CommitState::Committed))
     }
 }

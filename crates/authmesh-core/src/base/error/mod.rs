@@ -308,14 +308,6 @@ pub enum RevokeError {
     /// or by a combination of two values, such as a user and a client.
     #[error("revocations by a claim or by two values are disabled on this node: enable cluster.claim_revocations")]
     ClaimRevocationsOff,
-    /// Another node of the cluster is too old to read this kind of revocation, and would become blind.
-    #[error(
-        "a member of the cluster does not support statements of kind {kind} yet: upgrade that member first, or forget it"
-    )]
-    UnknownKind {
-        /// The number of that kind in the wire format.
-        kind: u16,
-    },
 }
 
 impl RevokeError {
@@ -332,7 +324,6 @@ impl RevokeError {
             Self::AbsurdTime { .. } => "absurd_time",
             Self::ShutDown => "shut_down",
             Self::ClaimRevocationsOff => "claim_revocations_off",
-            Self::UnknownKind { .. } => "unknown_kind",
         }
     }
 }

@@ -196,6 +196,14 @@ problem_kinds! {
             overloaded.",
         recovery: "gossip syncs with the member again, or no longer reaches it",
     }
+    MEMBER_OUTDATED {
+        name: "member_outdated",
+        severity: Degraded,
+        log: (ERROR, "authmesh::node::members", member),
+        summary: "a member is too old for this cluster, so it can miss revocations and serve invalidated values",
+        remedy: "Upgrade the member, or stop it.",
+        recovery: "the outdated member has left",
+    }
     SNAPSHOT_FAILING {
         name: "snapshot_failing",
         severity: Degraded,
@@ -236,7 +244,7 @@ problem_kinds! {
         severity: Warning,
         log: (WARN, "authmesh::cache"),
         summary: "too many cache tags were invalidated within a day, so each new tag clears its whole namespace",
-        remedy: "Invalidate single entries by key instead of by tag. If the cluster has older nodes, upgrade them.",
+        remedy: "Invalidate single entries by key instead of by tag.",
         recovery: "new cache tags no longer clear their namespaces",
     }
     SIGN_OUTS_FAILING {

@@ -479,7 +479,7 @@ impl CacheState {
     /// The statement that invalidates a tag, or the whole namespace if the table has no room for the tag.
     fn tag_invalidation(&self, tag: ScopeId) -> StatementBody {
         let node = &*self.node;
-        let has_room = node.machine().has_room_for_tag(node.now(), tag, node);
+        let has_room = node.revocations().has_room_for_tag(tag);
         tag_revocation(node, if has_room { tag } else { self.namespace_tag })
     }
 

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use authmesh_proto::ident::{CHANNELS, ChannelId};
-use authmesh_proto::internal::TagLimit;
 use authmesh_proto::time::Moment;
 
 use super::gossip::describe_silence;
@@ -61,6 +60,7 @@ impl Node {
         if let Some(gossip) = self.machine().gossip() {
             self.sync_watch.find_problems(gossip, review);
         }
+        self.find_outdated_members(review);
         self.find_full_table(review);
         self.find_waiting_revocations(review);
         self.find_tag_limit(review);
@@ -88,19 +88,21 @@ impl Node {
     }
 
     fn find_tag_limit(&self, review: &mut Review<'_>) {
-        if self.revocations().tag_count() == 0 {
-            return;
+        let revocations = self.revocations();
+        if revocations.is_at_tag_limit() {
+            let cause = format!("the limit of {} invalidated tags is reached", revocations.cap());
+            review.raise(kinds::TAGS_AT_LIMIT, None, &cause);
         }
+    }
 
-        let limit = self.revocations().cap();
-        let cause = match self.machine().reached_tag_limit(review.now, self) {
-            Some(TagLimit::Own) => format!("the limit of {limit} invalidated tags is reached"),
-            Some(TagLimit::Shared) => {
-                format!("an older node counts tags as revocations, and 90 % of the limit of {limit} is in use")
-            }
-            None => return,
-        };
-        review.raise(kinds::TAGS_AT_LIMIT, None, &cause);
+    fn find_outdated_members(&self, review: &mut Review<'_>) {
+        for name in self.machine().outdated_members(review.now) {
+            review.raise(
+                kinds::MEMBER_OUTDATED,
+                Some(name),
+                "the member does not announce the current protocol",
+            );
+        }
     }
 
     /// Why Redis does not renew the lease. Even if reading the log works, Redis may reject another command.

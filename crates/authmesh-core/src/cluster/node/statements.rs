@@ -73,7 +73,6 @@ impl From<Rejected> for RevokeError {
         match rejected {
             Rejected::Full(full) => Self::Full { cap: full.cap },
             Rejected::Busy => Self::Busy,
-            Rejected::UnknownKind(kind) => Self::UnknownKind { kind },
         }
     }
 }
@@ -353,11 +352,6 @@ impl Node {
             self.machine().mark_missing_as_overdue(self.now(), id);
             self.statements.wake.notify_one();
         }
-    }
-
-    /// Whether every member understands statements of this kind (a type number of the wire format).
-    pub(crate) fn may_send(&self, kind: u16) -> bool {
-        self.machine().may_send(self.now(), kind)
     }
 }
 

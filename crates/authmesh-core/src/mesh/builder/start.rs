@@ -6,11 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
+use authmesh_proto::announced::FEATURES;
 use authmesh_proto::crypto::{KeyRing, Sealer};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
-use authmesh_proto::internal::SEPARATE_INVALIDATIONS;
 use authmesh_proto::time::Moment;
 use authmesh_proto::wire;
 
@@ -262,7 +261,7 @@ impl NodeSettings {
             name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
             address: self.address,
-            announcements: [&providers[..], &[ISSUES_AFTER_CUTOFF, SEPARATE_INVALIDATIONS]].concat(),
+            announcements: [&providers[..], &FEATURES].concat(),
             ports,
             codec,
             log_reader: self.log_reader,

@@ -567,14 +567,6 @@ impl AuthMesh {
         self.node().loses_revocations_on_restart()
     }
 
-    /// Whether all members of the cluster support this kind of statement. In a rolling upgrade, a new
-    /// kind is used after the last node of the old version has gone.
-    #[must_use]
-    #[doc(alias = "may_send")]
-    pub fn cluster_supports(&self, kind: u16) -> bool {
-        self.node().may_send(kind)
-    }
-
     /// The members of the cluster, ordered by name, from their registrations in Redis and from gossip.
     ///
     /// # Errors

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use authmesh_proto::announced::ISSUES_AFTER_CUTOFF;
 use authmesh_proto::clocks::TOLERANCE_SECS;
 use authmesh_proto::time::Unix;
 use tokio::time::{sleep, timeout};
@@ -17,17 +16,6 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl SignOuts {
-    /// Whether a member of an older release could issue a token from the token records that is already revoked.
-    #[must_use]
-    pub fn has_member_that_ignores_cutoffs(&self) -> bool {
-        let node = self.revoker.node();
-        let now = node.now();
-        let machine = node.machine();
-        machine
-            .announced_kinds(now)
-            .any(|kinds| !kinds.contains(&ISSUES_AFTER_CUTOFF))
-    }
-
     /// Waits until the last cutoff of one user's receipts has passed. If that would take too long, the receipt gets a
     /// warning instead.
     pub async fn await_next_sign_in(&self, results: &mut [SignOutReceipt]) {
@@ -64,7 +52,7 @@ impl SignOuts {
         let issuer = result.issuer.as_deref()?;
         // The token records date their tokens past the cutoff. A node without the database knows them by the receipt.
         let has_records = !self.has_provider(issuer) || result.records.records.is_some();
-        let must_wait = result.covers_user_until_now && (!has_records || self.has_member_that_ignores_cutoffs());
+        let must_wait = result.covers_user_until_now && !has_records;
         Some((issuer, result.receipt.not_before?)).filter(|_| must_wait)
     }
 

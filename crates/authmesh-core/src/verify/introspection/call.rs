@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::time::Now;
 use tokio::sync::oneshot;
@@ -188,11 +187,9 @@ impl Upstream {
                 Err(UpstreamError::new(UpstreamFault::Timeout, what))
             })
             .and_then(|state| match state {
-                TokenState::Active(token) => validate_claims(&token).map(|claims| {
-                    // The packed L2 encoding may be used only if all nodes announce that they can read it.
-                    let may_pack = node.machine().all_announce(sent_at, PACKED_RESPONSES);
-                    Some(ProviderResponse::new(*token, claims, sent_at, may_pack))
-                }),
+                TokenState::Active(token) => {
+                    validate_claims(&token).map(|claims| Some(ProviderResponse::new(*token, claims, sent_at)))
+                }
                 TokenState::Inactive => Ok(None),
             })
             .map_err(upstream::describe_token_error);

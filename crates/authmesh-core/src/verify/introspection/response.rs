@@ -22,8 +22,6 @@ pub(crate) struct ProviderResponse {
     called_at: OnceLock<Moment>,
     /// Whether this node called the provider itself, rather than reading the response from L2.
     pub(crate) is_from_provider: bool,
-    /// Whether all nodes of the cluster can read [`StoredResponse::Packed`].
-    may_pack: bool,
 }
 
 /// The part of a response that is stored in L2.
@@ -47,7 +45,7 @@ pub(crate) struct ResponseContent {
     pub(crate) claims: String,
 }
 
-/// The formats of a response in Redis. An older node that cannot read `Packed` overwrites such a value.
+/// The formats of a response in Redis.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum StoredResponse {
@@ -78,15 +76,13 @@ impl From<StoredResponse> for ProviderResponse {
             content,
             called_at: OnceLock::new(),
             is_from_provider: false,
-            may_pack: false,
         }
     }
 }
 
 impl Serialize for ProviderResponse {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let packed = self.may_pack.then(|| self.content.pack()).flatten();
-        match packed {
+        match self.content.pack() {
             Some(packed) => serializer.serialize_str(&packed),
             None => self.content.serialize(serializer),
         }
@@ -153,8 +149,8 @@ pub(crate) struct ResponseTimes {
 }
 
 impl ProviderResponse {
-    /// Take `sent_at` just before the request. Set `may_pack` only if all nodes can read the packed format.
-    pub(crate) fn new(token: ActiveToken, claims: String, sent_at: Now, may_pack: bool) -> Self {
+    /// Take `sent_at` just before the request.
+    pub(crate) fn new(token: ActiveToken, claims: String, sent_at: Now) -> Self {
         let content = ResponseContent {
             asked_at: sent_at.wall,
             issuer: token.issuer,
@@ -174,7 +170,6 @@ impl ProviderResponse {
             content,
             called_at: OnceLock::from(sent_at.boot),
             is_from_provider: true,
-            may_pack,
         }
     }
 
@@ -254,11 +249,8 @@ mod tests {
 
     const CALLED_AT: Unix = 1_766_398_800;
 
-    fn response(claims: &Value, may_pack: bool) -> ProviderResponse {
-        ProviderResponse {
-            may_pack,
-            ..StoredResponse::Unpacked(ResponseContent::from_claims(CALLED_AT, claims.to_string()).unwrap()).into()
-        }
+    fn response(claims: &Value) -> ProviderResponse {
+        StoredResponse::Unpacked(ResponseContent::from_claims(CALLED_AT, claims.to_string()).unwrap()).into()
     }
 
     fn ordinary() -> Value {
@@ -273,10 +265,10 @@ mod tests {
     #[test]
     fn packing_halves_a_typical_response() {
         let claims = ordinary();
-        let text = serde_json::to_string(&response(&claims, true)).unwrap();
+        let text = serde_json::to_string(&response(&claims)).unwrap();
         assert_eq!((claims.to_string().len(), text.len()), (186, 96));
         let read: ProviderResponse = serde_json::from_str(&text).unwrap();
-        assert_eq!(*read, *response(&claims, true));
+        assert_eq!(*read, *response(&claims));
 
         let epoch = Epoch([0; 16]);
         let nonce = Nonce([0; 16]);
@@ -298,19 +290,19 @@ mod tests {
     }
 
     #[test]
-    fn older_nodes_write_and_read_the_unpacked_response() {
+    fn the_unpacked_format_is_stable() {
         let text = r#"{"asked_at":1766398800,"issuer":null,"subject":"alice","audiences":["api"],"client":null,"session":null,"jwt_id":null,"scopes":["read"],"issued_at":null,"not_before":null,"expires_at":1766398860,"max_age":null,"claims":"{\"active\":true,\"aud\":\"api\",\"exp\":1766398860,\"scope\":\"read\",\"sub\":\"alice\"}"}"#;
         let read: ProviderResponse = serde_json::from_str(text).unwrap();
         assert_eq!(
             (read.subject.as_deref(), read.expires_at),
             (Some("alice"), Some(1_766_398_860))
         );
-        assert_eq!(serde_json::to_string(&read).unwrap(), text);
+        assert_eq!(serde_json::to_string(&*read).unwrap(), text);
     }
 
     #[test]
     fn fields_that_differ_from_the_claims_are_kept() {
-        let mut response = response(&ordinary(), true);
+        let mut response = response(&ordinary());
         response.content.subject = Some("by another name".to_owned());
         let read: ProviderResponse = serde_json::from_str(&serde_json::to_string(&response).unwrap()).unwrap();
         assert_eq!(*read, *response);

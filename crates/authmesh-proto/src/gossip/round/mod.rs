@@ -14,7 +14,7 @@ use crate::ident::{Origin, StatementId};
 use crate::time::Moment;
 
 pub(super) use batch::{Batch, Urgency};
-pub(super) use pace::{FETCHES_EVIDENCE, Pace};
+pub(super) use pace::Pace;
 pub(super) use push::{DeferredBroadcast, PushBudget};
 
 /// The size of a poll or a broadcast without its statements.

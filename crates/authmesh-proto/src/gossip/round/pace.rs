@@ -9,10 +9,6 @@ use core::time::Duration;
 use crate::gossip::Gossip;
 use crate::time::Moment;
 
-/// A feature flag that a member adds to the list of protocol versions that it supports (`speaks`). It says that the
-/// member polls for missing evidence itself when Redis becomes unreachable. A member of an older release lacks the
-/// flag, and needs other nodes to relay evidence to it. While there is such a member, all nodes poll at full speed.
-pub(in crate::gossip) const FETCHES_EVIDENCE: u8 = 129;
 /// With fewer rounds per lease, a node never polls slowly: after a missed proof, it could not collect evidence in time.
 const MIN_ROUNDS_PER_LEASE: u32 = 10;
 /// A log that still lacks a pushed invalidation after this time is not the log to which the origin writes.
@@ -93,14 +89,12 @@ impl Gossip {
         }
     }
 
-    /// Whether every member has [`FETCHES_EVIDENCE`], no reachable member needs an early poll, and the counters of
-    /// received statements have no gaps.
+    /// Whether no reachable member needs an early poll, and the counters of received statements have no gaps.
     fn may_poll_slowly(&self, now: Moment) -> bool {
-        let needs_polls = self.view.iter().any(|(id, member)| {
-            let versions = &member.speaks.versions;
-            let is_older_release = !versions.is_empty() && !versions.contains(&FETCHES_EVIDENCE);
-            is_older_release || (member.is_up && self.needs_early_poll(id, member))
-        });
+        let needs_polls = self
+            .view
+            .iter()
+            .any(|(id, member)| member.is_up && self.needs_early_poll(id, member));
         let has_enough_rounds = self.config.lease / MIN_ROUNDS_PER_LEASE >= self.config.period;
         has_enough_rounds && !needs_polls && self.recent.gaps(now).is_empty()
     }

@@ -53,28 +53,6 @@ fn stay_coherent(net: &mut Net, secs: u64) {
     }
 }
 
-/// Without Redis, so many nodes are coherent only if they relay evidence to each other, whatever their versions.
-#[test]
-fn old_and_new_versions_form_one_cluster() {
-    let mut net = Net::new();
-    net.starts_old = true;
-    (1..=NODES).for_each(|number| net.start(number, config()));
-    net.secs(3);
-    end(&mut net, 0..20);
-    stay_coherent(&mut net, 5);
-    net.starts_old = false;
-    for former in 1..=NODES {
-        net.leave(former);
-        net.nodes.remove(&former);
-        for other in net.nodes.keys().copied().collect::<Vec<_>>() {
-            net.input(other, Input::Gone(member_info(former).origin));
-        }
-        net.start(NODES + former, config());
-        net.secs(2);
-        stay_coherent(&mut net, 2);
-    }
-}
-
 /// Two nodes once had only each other in their views. That must not count when they have only each other again.
 #[test]
 fn a_member_that_missed_a_leave_message_learns_of_it_from_the_others() {

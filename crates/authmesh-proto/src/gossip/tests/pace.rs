@@ -86,20 +86,6 @@ fn a_node_without_redis_that_reaches_one_member_stays_coherent() {
 }
 
 #[test]
-fn an_older_member_keeps_all_nodes_at_full_speed() {
-    let (mut net, mut all) = slowly_polling_cluster(8);
-    net.starts_old = true;
-    net.start(9, with_log());
-    all.push(9);
-    net.run_with_redis(&all, 10 * SECOND);
-    assert!((1..=8).all(|number| !net.node(number).gossip.is_polling_slowly()));
-    net.nodes.remove(&9);
-    net.input(1, Input::Gone(member_info(9).origin));
-    net.run_with_redis(&all[..8], 12 * SECOND);
-    assert!((1..=8).all(|number| net.node(number).gossip.is_polling_slowly()));
-}
-
-#[test]
 fn slowly_polling_members_learn_of_a_removal_within_a_few_rounds() {
     let (mut net, all) = slowly_polling_cluster(40);
     net.read_redis(&all);

@@ -5,13 +5,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::announced::SEPARATE_INVALIDATIONS;
 use crate::gossip::{MemberInfo, Registered};
 use crate::ident::Origin;
 use crate::member::MemberRecord;
 use crate::node::io::Members;
 use crate::node::rules::{SafetyRule, SafetyRules};
-use crate::node::shared::MAX_ENTRY_LIFETIME;
 use crate::time::{Moment, Now};
 
 /// A member whose record has not changed for longer is considered gone until it changes again.
@@ -51,8 +49,6 @@ pub(in crate::node) struct Roster {
     departed: BTreeMap<Origin, (Moment, String)>,
     /// Members that have announced their shutdown but still have a record, and when their leases end.
     left: BTreeMap<Origin, Moment>,
-    /// Members of older versions whose records have disappeared without a notice, and when. They may be cut off.
-    lapsed_older: BTreeMap<Origin, Moment>,
     unreadable: BTreeMap<Origin, UnreadableRecord>,
     /// After a loss of registrations: until when nodes without a record may be coherent.
     unlisted_until: Moment,
@@ -71,38 +67,13 @@ impl Roster {
         self.states.contains_key(origin) || self.unreadable.contains_key(origin) || self.departed.contains_key(origin)
     }
 
-    /// Whether any live member's registration lacks this statement kind.
-    pub(in crate::node) fn any_lacks_kind(&self, now: Now, kind: u16) -> bool {
-        self.states
-            .values()
-            .filter(|state| !state.kinds.contains(&kind))
-            .any(|state| now.boot.since(state.changed_at) < STALE_AFTER)
-    }
-
-    pub(in crate::node) fn knows_kind(&self, origin: &Origin, kind: u16) -> bool {
-        self.states.get(origin).is_some_and(|state| state.kinds.contains(&kind))
-    }
-
-    /// The lists of kinds that the other live members announce.
-    pub(in crate::node) fn announced_kinds(&self, now: Now) -> impl Iterator<Item = &[u16]> {
+    /// The name of each other live member, and the list of kinds that it announces.
+    pub(in crate::node) fn announcements(&self, now: Now) -> impl Iterator<Item = (&str, &[u16])> {
         self.states
             .iter()
             .filter(|(origin, _)| **origin != self.me)
             .filter(move |(_, state)| now.boot.since(state.changed_at) < STALE_AFTER)
-            .map(|(_, state)| state.kinds.as_slice())
-    }
-
-    /// Whether all members have been read, and every live one announces that it knows a statement kind.
-    pub(in crate::node) fn all_know_kind(&self, now: Now, kind: u16) -> bool {
-        self.listed_at.is_some() && self.unreadable.is_empty() && !self.any_lacks_kind(now, kind)
-    }
-
-    /// The members that keep their L1 at a flush, and may still be running.
-    pub(in crate::node) fn older_members(&self) -> impl Iterator<Item = Origin> + '_ {
-        let registered = self
-            .members()
-            .filter(|member| !self.knows_kind(member, SEPARATE_INVALIDATIONS));
-        registered.chain(self.lapsed_older.keys().copied())
+            .map(|(_, state)| (state.name.as_str(), state.kinds.as_slice()))
     }
 
     /// The members whose records this node cannot decrypt, and for how long each has not changed by `at`.
@@ -157,7 +128,6 @@ impl Roster {
             listed_at: None,
             departed: BTreeMap::new(),
             left: BTreeMap::new(),
-            lapsed_older: BTreeMap::new(),
             unreadable: BTreeMap::new(),
             unlisted_until: Moment::ORIGIN,
             server_id: Vec::new(),
@@ -228,9 +198,6 @@ impl Roster {
     fn keep_only(&mut self, now: Now, listed: &BTreeSet<Origin>, rules: &impl SafetyRules) {
         let unlisted: Vec<Origin> = self.members().filter(|origin| !listed.contains(origin)).collect();
         for origin in unlisted {
-            if !self.left.contains_key(&origin) && !self.knows_kind(&origin, SEPARATE_INVALIDATIONS) {
-                self.lapsed_older.insert(origin, now.boot);
-            }
             let until = self.left.remove(&origin).unwrap_or(now.boot.plus(self.lease));
             if rules.on(SafetyRule::DoubtLostRegistry) {
                 let name = self.member_info(origin).name;
@@ -240,8 +207,6 @@ impl Roster {
 
         self.states.retain(|origin, _| listed.contains(origin));
         self.departed.retain(|_, (until, _)| *until > now.boot);
-        self.lapsed_older
-            .retain(|origin, at| !listed.contains(origin) && now.boot.since(*at) < MAX_ENTRY_LIFETIME);
     }
 
     fn observe(&mut self, now: Now, sent_at: Moment, origin: Origin, record: MemberRecord) -> Registered {
@@ -273,7 +238,6 @@ impl Roster {
     }
 
     pub(super) fn on_left(&mut self, origin: Origin, lease_end: Moment) {
-        self.lapsed_older.remove(&origin);
         if let Some((until, _)) = self.departed.get_mut(&origin) {
             *until = lease_end.min(*until);
         }

@@ -56,7 +56,7 @@ fn registered_at(secs: u64) -> Membership {
     membership
 }
 
-/// Records of an older release, which never change.
+/// Records that never change.
 fn records(origins: &[Origin]) -> Members {
     Members {
         records: origins
@@ -176,15 +176,6 @@ fn the_members_are_unknown_for_a_lease_after_a_failover() {
     read(&mut membership, 0, members, None);
     assert_eq!(membership.roster().required_confirmers(at(2)), None);
     assert_eq!(membership.roster().required_confirmers(at(3)), Some(vec![OTHER]));
-}
-
-#[test]
-fn a_lapsed_older_member_counts_until_its_entries_have_expired() {
-    let mut membership = membership();
-    for (secs, origins, count) in [(0, &[OTHER][..], 1), (0, &[], 1), (24 * HOUR, &[], 0)] {
-        read(&mut membership, secs, records(origins), None);
-        assert_eq!(membership.roster().older_members().count(), count, "at {secs} s");
-    }
 }
 
 #[test]

@@ -38,8 +38,6 @@ pub enum Rejected {
     Full(Full),
     /// Too many statements wait for their commit.
     Busy,
-    /// A member does not understand statements of this kind, and would become blind.
-    UnknownKind(u16),
 }
 
 /// The questions that receipts ask about the cluster, at one instant.

@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::memory::{Cluster, FixedKeys};
-use authmesh_core::proto::statement::KIND_EXTENDED;
 use authmesh_core::{AuthMesh, KeyRing, Policy, Subject};
 use authmesh_testkit::eventually;
 use axum::Router;
@@ -51,12 +50,6 @@ struct TestServer {
 }
 
 impl TestServer {
-    /// A node learns what its members support right after its start.
-    async fn until_extended_revocations_work(&self) {
-        let is_supported = || async { self.mesh.cluster_supports(KIND_EXTENDED) };
-        eventually("the cluster supports extended revocations", is_supported).await;
-    }
-
     /// Starts a node with additional settings, given as variables without their prefix.
     async fn new(settings: &[(&str, &str)]) -> Self {
         let base = [

@@ -180,7 +180,6 @@ impl World {
                 })
             }
             Some(revocation) if self.checker.is_merged(revocation) => Some(Excuse::MergedRevocation),
-            Some(_) if self.hosts[node].runs_older_version => Some(Excuse::OlderVersion),
             Some(_) if self.has_misleading_clock(node) => Some(Excuse::ExpiryWithWrongClock),
             _ => None,
         };

@@ -30,8 +30,7 @@ const MAX_OPERATOR_DELAY: Nanos = 10 * SECOND;
 impl World {
     pub(super) fn play_event(&mut self, event: ClusterEvent, is_alone_in_window: bool) {
         match event {
-            ClusterEvent::Deployment => self.deploy(usize::MAX),
-            ClusterEvent::Canary => self.deploy(1),
+            ClusterEvent::Deployment => self.deploy(),
             ClusterEvent::Scale(replicas) => self.scale(replicas),
             ClusterEvent::Crash(nodes) => {
                 let victims = self.pick_victims(nodes);
@@ -91,10 +90,9 @@ impl World {
         self.month.window_end = self.month.window_end.max(self.now + time);
     }
 
-    /// A rolling update: each new node runs the current version, and must be ready before an old one leaves.
-    fn deploy(&mut self, max_nodes: usize) {
-        self.month.is_older = false;
-        for old_node in self.running().into_iter().take(max_nodes) {
+    /// A rolling update: each new node must be ready before an old one leaves.
+    fn deploy(&mut self) {
+        for old_node in self.running() {
             if let Some(node) = self.add_node(self.hosts[old_node].service) {
                 self.await_ready(node);
                 self.remove_node(old_node);

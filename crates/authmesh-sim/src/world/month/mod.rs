@@ -37,8 +37,6 @@ pub(super) struct MonthState {
     limits: [u16; 2],
     /// Whether new nodes have the setting `cluster.existing`, and so never serve without the revocations.
     pub(super) is_existing: bool,
-    /// Whether new nodes run an older release of authmesh, as before a rolling upgrade.
-    pub(super) is_older: bool,
     /// When the last fault of the current window ends.
     window_end: Nanos,
     /// The host index and the member ID of each node that died permanently.
@@ -57,7 +55,6 @@ impl World {
         self.month = MonthState {
             is_active: true,
             limits: month.limits,
-            is_older: month.is_older,
             ..MonthState::default()
         };
         for (node, host) in self.hosts.iter_mut().enumerate() {
@@ -73,13 +70,8 @@ impl World {
                     true => "Redis and gossip",
                     false => "only gossip",
                 });
-            let Month {
-                replicas,
-                limits,
-                is_older,
-                ..
-            } = month;
-            format!("== {replicas} nodes with {transports}; limits {limits:?}, older: {is_older}")
+            let Month { replicas, limits, .. } = month;
+            format!("== {replicas} nodes with {transports}; limits {limits:?}")
         });
         self.scenario.faults_end = Nanos::MAX;
         self.run_for(BOOTSTRAP_TIME);

@@ -1,6 +1,5 @@
 //! Executes the state machine's calls to Redis.
 
-use authmesh_proto::announced::PACKED_RESPONSES;
 use authmesh_proto::crypto::{Context, Kind};
 use authmesh_proto::ident::{ChannelId, Epoch, Nonce, Origin, Position, ServerId, StatementId};
 use authmesh_proto::internal::HISTORY_ENTRIES;
@@ -228,14 +227,12 @@ async fn register(node: &Node, sequence: u64, view: &[Origin]) -> Option<CallRes
     let gossip_address = node.gossip().and_then(|gossip| gossip.address());
     let kinds = node.announced_kinds().into_iter();
     let lifetime = node.machine().announced_lifetime();
-    // `statement_kinds` lists the kinds of statements that this node supports. Two more values encode its maximum
-    // token lifetime, and that it reads the packed format of introspection responses in L2.
     let record = MemberRecord {
         name: node.name.clone(),
         address: node.address.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         wire_versions: wire::VERSIONS.to_vec(),
-        statement_kinds: kinds.chain(lifetime).chain([PACKED_RESPONSES]).collect(),
+        statement_kinds: kinds.chain(lifetime).collect(),
         sequence,
         gossip: gossip_address.map(|address| address.to_string()).unwrap_or_default(),
         view: view.iter().map(MemberRecord::short_id).collect(),

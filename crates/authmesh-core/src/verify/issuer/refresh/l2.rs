@@ -312,8 +312,7 @@ impl Issuer {
         let lifetime = max_trust_age + (max_trust_age / 4).min(MAX_ANNOUNCEMENT_MARGIN);
         let body = scope_revocation(node, ScopeKind::KeySet, self.names.scope, generation, lifetime);
         // The first JWKS generation has no older JWKS to exclude. An attacker may have invented an issuer on trial.
-        // Some node may be too old to understand the statement.
-        if is_standalone || self.on_trial() || generation <= 1 || !node.may_send(body.kind()) {
+        if is_standalone || self.on_trial() || generation <= 1 {
             return;
         }
         if let Err(error) = node.submit_and_wait(body).await {

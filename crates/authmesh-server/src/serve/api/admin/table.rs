@@ -305,11 +305,10 @@ const TARGET_PROBLEMS: [ProblemKind; 6] = [
     CANNOT_VERIFY,
 ];
 /// Errors in making a revocation.
-const REVOKE_PROBLEMS: [ProblemKind; 8] = [
+const REVOKE_PROBLEMS: [ProblemKind; 7] = [
     CUTOFF_IN_FUTURE,
     CONFIRMATION_REQUIRED,
     CLAIM_REVOCATIONS_OFF,
-    UNSUPPORTED_KIND,
     REVOCATIONS_FULL,
     BUSY,
     SHUTTING_DOWN,

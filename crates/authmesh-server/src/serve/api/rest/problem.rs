@@ -89,9 +89,6 @@ kinds! {
          unavailable.";
     CLAIM_REVOCATIONS_OFF: "claim-revocations-off", UNPROCESSABLE_ENTITY,
         "Revocations by a claim or by a combination of two targets are disabled by `cluster.claim_revocations`.";
-    UNSUPPORTED_KIND: "unknown-kind", SERVICE_UNAVAILABLE,
-        "A member of the cluster runs a version that does not support this kind of revocation. Upgrade that member \
-         first.";
     REVOCATIONS_FULL: "marks-full", INSUFFICIENT_STORAGE,
         "The revocation table is full. Existing revocations are never evicted to make room for new ones.";
     BUSY: "busy", SERVICE_UNAVAILABLE,
@@ -226,7 +223,6 @@ impl From<RevokeError> for Problem {
             RevokeError::AbsurdTime { .. } => CUTOFF_IN_FUTURE,
             RevokeError::ShutDown => SHUTTING_DOWN,
             RevokeError::ClaimRevocationsOff => CLAIM_REVOCATIONS_OFF,
-            RevokeError::UnknownKind { .. } => UNSUPPORTED_KIND,
             _ => INTERNAL,
         };
         Self::new(kind, error.to_string())

@@ -131,7 +131,6 @@ async fn broad_revocations_need_confirmation() {
 #[tokio::test]
 async fn two_values_or_a_claim_select_what_is_revoked() {
     let setup = TestServer::new(&[("ISSUERS_0_CLAIMS", "user=/sub")]).await;
-    setup.until_extended_revocations_work().await;
     let alice = setup.token("alice", "read");
     let bob = setup.token("bob", "read");
     let verdict = setup.mesh.verifier().verify(&alice).await.unwrap();

@@ -130,7 +130,6 @@ async fn any_text_in_a_claim_stays_text() {
     ];
     let service = Service::with(&settings).await;
     let setup = &service.setup;
-    setup.until_extended_revocations_work().await;
     let long = "\u{e9},".repeat(35_000); // over 100 KiB
     let texts = [
         "a",

@@ -4,9 +4,14 @@ use std::fs::File;
 use std::path::PathBuf;
 
 use authmesh_core::memory::{self, Hub, HubGossip};
-use authmesh_core::ports::{Gossip as _, PortError};
+use authmesh_core::ports::{Gossip as _, Members as _, PortError};
+use authmesh_core::proto::crypto::{Context, Kind, NONCE_BYTES, Sealer};
+use authmesh_core::proto::member::MemberRecord;
+use authmesh_core::proto::statement::KINDS;
 use authmesh_core::proto::time::Unix;
+use authmesh_core::proto::wire;
 use authmesh_testkit::{Faulty, Op};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use tempfile::TempDir;
@@ -70,6 +75,28 @@ impl Environment {
         Mock(Arc::clone(&self.conditions), inner)
     }
 
+    /// The registration is never renewed, so the member soon counts as gone.
+    fn register_outdated_member(&self) {
+        let record = MemberRecord {
+            name: "old".into(),
+            statement_kinds: KINDS.to_vec(),
+            ..MemberRecord::default()
+        };
+        let id = [9; 16];
+        let sealer = Sealer::new(&KeyRing::new([1; 32], [[2; 32]]).unwrap(), "authmesh");
+        let sealed = sealer.seal(
+            Kind::Member,
+            &Context::new().name(&id),
+            [7; NONCE_BYTES],
+            &wire::encode(&record),
+        );
+        self.redis
+            .announce(id.to_vec(), sealed)
+            .now_or_never()
+            .unwrap()
+            .unwrap();
+    }
+
     pub(super) fn change(&self, change: fn(&mut Conditions)) {
         let mut new = Conditions::default();
         change(&mut new);
@@ -95,6 +122,9 @@ impl Environment {
         }
         if let [Some(a), Some(b)] = self.gossip.each_ref().map(|gossip| gossip.address()) {
             self.hub.cut(a, b, new.is_gossip_cut);
+        }
+        if new.is_member_outdated {
+            self.register_outdated_member();
         }
         *self.snapshot_lock.lock() = new.is_snapshot_locked.then(|| {
             let file = File::create(self.path("state/marks.lock")).unwrap();

@@ -22,6 +22,7 @@ pub(super) struct Conditions {
     pub(super) are_commits_refused: bool,
     pub(super) is_gossip_cut: bool,
     pub(super) is_gossip_tcp_blocked: bool,
+    pub(super) is_member_outdated: bool,
     pub(super) is_snapshot_folder_gone: bool,
     pub(super) is_password_file_empty: bool,
     pub(super) is_database_down: bool,

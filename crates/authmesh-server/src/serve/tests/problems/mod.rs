@@ -36,6 +36,7 @@ const CASES: &[Case] = &[
     ("redis_full", "OOM", Traffic::CacheReads, |c| c.is_redis_full = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("gossip_sync_failing", "TCP connections to it fail", Traffic::NoneSinceStart, |c| c.is_gossip_tcp_blocked = true),
+    ("member_outdated", "current protocol", Traffic::None, |c| c.is_member_outdated = true),
     ("snapshot_failing", "No such file", Traffic::Revocations, |c| c.is_snapshot_folder_gone = true),
     ("snapshot_shared", "is locked", Traffic::NoneSinceStart, |c| c.is_snapshot_locked = true),
     ("revocations_near_limit", "limit of 10", Traffic::TokenRevocations, |c| c.is_flooded_with_revocations = true),
