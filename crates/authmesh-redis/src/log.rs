@@ -139,10 +139,10 @@ impl Log for RedisAdapter {
         })
     }
 
-    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         Box::pin(async move {
             match self.append_log_only(channel, nonce, &[]).await? {
-                Some(_) => Ok(true),
+                Some(_) => Ok(()),
                 None => Err(PortError::Unavailable(format!("channel {channel} has no log"))),
             }
         })

@@ -114,7 +114,7 @@ async fn a_flush_changes_only_the_l2_generation(env: TestEnv) {
     let c = channel(24);
     let before = env.a.create_log(c).await;
     let nonce = nonce();
-    assert_eq!(env.a.log.flush_l2(c, nonce).await, Ok(true));
+    assert_eq!(env.a.log.flush_l2(c, nonce).await, Ok(()));
 
     let entries = read_all(&env.b, c).await;
     assert_chain(&entries);

@@ -97,7 +97,7 @@ impl<L: Log> Log for ForgetfulLog<L> {
         self.0.read_until(channel, until, limit)
     }
 
-    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         self.0.flush_l2(channel, nonce)
     }
 

@@ -298,28 +298,6 @@ async fn lone_site() -> (Testbed, Site) {
     (testbed, site)
 }
 
-fn new_epochs(site: &Site) -> Vec<ChannelId> {
-    let calls = site.wire.faults().recorded().into_iter();
-    let channels = calls.filter_map(|call| match call {
-        Call::Mint { channel, .. } => Some(channel),
-        _ => None,
-    });
-    channels.collect()
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_epoch_replaces_a_flush_that_the_adapter_lacks() {
-    let (_testbed, site) = lone_site().await;
-    let _unsupported = site.wire.faults().on(Op::FlushL2).alter(|_, reply| {
-        if let Reply::Flag(result) = reply {
-            *result = Ok(false);
-        }
-    });
-    let channel = drop_an_invalidation(&site).await;
-    pass(SETTLED_WITHIN).await;
-    assert_eq!(new_epochs(&site), [channel]);
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_shutdown_waits_for_the_flush() {
     let (_testbed, site) = lone_site().await;

@@ -447,8 +447,8 @@ impl Log for Cluster {
         }))
     }
 
-    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
-        ready(self.apply_flush(channel, nonce).map(|()| true))
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
+        ready(self.apply_flush(channel, nonce))
     }
 
     fn read_stamp(&self, channel: ChannelId) -> BoxFuture<'_, Result<LogStamp, PortError>> {

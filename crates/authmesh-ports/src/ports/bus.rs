@@ -24,14 +24,11 @@ pub trait Bus: fmt::Debug + Send + Sync {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>>;
 
     /// Like [`Bus::subscribe`], but also delivers the notices that other members send to `me` with [`Bus::tell`], as
-    /// [`BusEvent::Bell`]. The default delivers no notices. The node then gets no acknowledgements, so a receipt must
-    /// wait for a whole lease (3 s) before it can confirm that a revocation is in effect on all nodes.
+    /// [`BusEvent::Bell`].
     ///
     /// # Errors
     /// As [`Bus::subscribe`].
-    fn subscribe_as(&self, _me: Origin) -> BoxFuture<'_, Result<BusStream, PortError>> {
-        self.subscribe()
-    }
+    fn subscribe_as(&self, me: Origin) -> BoxFuture<'_, Result<BusStream, PortError>>;
 
     /// Why subscribing or publishing fails now, for the node's list of problems. It must not block. Default: `None`.
     fn current_error(&self) -> Option<String> {
@@ -43,9 +40,7 @@ pub trait Bus: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// When the notice is known not to have been sent.
-    fn tell(&self, _member: Origin, _message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
-        Box::pin(async { Ok(()) })
-    }
+    fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>>;
 }
 
 /// An event from the bus.

@@ -73,21 +73,15 @@ pub trait Gossip: fmt::Debug + Send + Sync {
     fn counts(&self) -> GossipCounts;
 
     /// The addresses that the seeds resolve to, and the member at each. Without Redis, a node does not bootstrap a
-    /// cluster until it has reached more than half of them. The default is `None`: the node then bootstraps once it has
-    /// the expected number of members.
-    fn seeds(&self) -> Option<GossipSeeds> {
-        None
-    }
+    /// cluster until it has reached more than half of them. With `None`, the node bootstraps once it has the
+    /// expected number of members.
+    fn seeds(&self) -> Option<GossipSeeds>;
 
-    /// Looks up the seeds, and finds out which of their addresses and of these `members` have no node. The default
-    /// finds nothing. After all nodes have crashed, new ones then stay blind until the old ones are forgotten.
+    /// Looks up the seeds, and finds out which of their addresses and of these `members` have no node.
     ///
     /// # Errors
     /// When gossip is not running.
-    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>> {
-        let _ = members;
-        Box::pin(std::future::ready(Ok(GossipCensus::default())))
-    }
+    fn census(&self, members: Vec<SocketAddr>) -> BoxFuture<'_, Result<GossipCensus, PortError>>;
 }
 
 /// A node, as its gossip adapter knows it.

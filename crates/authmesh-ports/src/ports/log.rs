@@ -69,18 +69,14 @@ pub trait Log: fmt::Debug + Send + Sync {
 
     /// The last `limit` entries whose stream ID is not greater than that of `until`, oldest first. They prove no coherence.
     ///
-    /// The default returns none. A new node then loads most values again whose tags were invalidated in the last day.
-    ///
     /// # Errors
     /// When the log could not be read.
     fn read_until(
         &self,
-        _channel: ChannelId,
-        _until: Position,
-        _limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+        channel: ChannelId,
+        until: Position,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>>;
 
     /// An atomic read of a channel's head and revocations. Buckets whose digest matches `known` are omitted, and listed
     /// in [`StoredTable::same`]. With `None`, nothing is omitted.
@@ -91,7 +87,7 @@ pub trait Log: fmt::Debug + Send + Sync {
 
     /// Like [`Log::load`], but also reads from a server that currently rejects commits, such as a primary without its
     /// replicas or with a full disk. The flag is `false` in that case: the revocations still apply, but do not prove
-    /// coherence. The default calls [`Log::load`].
+    /// coherence.
     ///
     /// # Errors
     /// When the table could not be read completely.
@@ -99,9 +95,7 @@ pub trait Log: fmt::Debug + Send + Sync {
         &self,
         channel: ChannelId,
         known: Option<Digests>,
-    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>> {
-        Box::pin(async move { Ok((self.load(channel, known).await?, true)) })
-    }
+    ) -> BoxFuture<'_, Result<(StoredTable, bool), PortError>>;
 
     /// Appends an entry with a new epoch, if the log's epoch is still `expected` (`None`: if there is no log). Returns
     /// whether it was appended, and publishes the notification if so. The log is never truncated. The entry's root
@@ -120,14 +114,9 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// Appends and publishes an empty log-only entry, which outdates the channel's L2 values. It replaces invalidations
     /// that did not fit the node's queue.
     ///
-    /// The default returns `false` for "not implemented". The node then starts an epoch, which also evicts the channel's
-    /// entries and provider responses from every L1.
-    ///
     /// # Errors
     /// [`PortError`], also if the channel has no log.
-    fn flush_l2(&self, _channel: ChannelId, _nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
-        Box::pin(std::future::ready(Ok(false)))
-    }
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
     /// Reads the stamp beside a channel's log, from a primary. A stamp that the store forbids counts as missing.
     ///
@@ -176,17 +165,13 @@ pub trait Log: fmt::Debug + Send + Sync {
     /// Replaces the ciphertext of elements in a channel's table, unless they have changed since. Their other fields and
     /// the digests stay the same, and nothing is appended to the log.
     ///
-    /// The default does nothing. An old encryption key is then needed until all revocations that use it have expired.
-    ///
     /// # Errors
     /// [`PortError`]; some elements may have been replaced.
     fn reseal(
         &self,
-        _channel: ChannelId,
-        _elements: Vec<(StoredRevocation, Vec<u8>)>,
-    ) -> BoxFuture<'_, Result<(), PortError>> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+        channel: ChannelId,
+        elements: Vec<(StoredRevocation, Vec<u8>)>,
+    ) -> BoxFuture<'_, Result<(), PortError>>;
 }
 
 /// The arguments of [`Log::commit`].

@@ -43,22 +43,17 @@ pub trait Members: fmt::Debug + Send + Sync {
     /// When the record could not be removed.
     fn forget(&self, id: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// Writes a member's statistics, replacing the previous ones. They expire after one to two minutes. The default
-    /// discards them.
+    /// Writes a member's statistics, replacing the previous ones. They expire after one to two minutes.
     ///
     /// # Errors
     /// When the write failed. More than [`MAX_STATS_BYTES`] bytes, or too long an ID, are [`PortError::Refused`].
-    fn publish_figures(&self, _id: Vec<u8>, _sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
-        Box::pin(async { Ok(()) })
-    }
+    fn publish_figures(&self, id: Vec<u8>, sealed: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>>;
 
-    /// The statistics of all members, ordered by ID. Default: none.
+    /// The statistics of all members, ordered by ID.
     ///
     /// # Errors
     /// When the statistics could not be read.
-    fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
+    fn figures(&self) -> BoxFuture<'_, Result<Vec<MemberEntry>, PortError>>;
 
     /// Every record, in the order of their IDs.
     ///

@@ -126,8 +126,6 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Stores a value for `ttl` if the name has exactly `old_record`, and that record is not outdated. Returns whether
     /// the value was stored. An absent name must stay absent, because its key may have been invalidated.
     ///
-    /// The default only deletes the old record, so the next fill loads and stores the value once more.
-    ///
     /// # Errors
     /// [`PortError`], whose variant says whether the value may have been stored.
     fn replace(
@@ -136,17 +134,7 @@ pub trait Store: fmt::Debug + Send + Sync {
         old_record: Vec<u8>,
         value: Vec<u8>,
         ttl: Duration,
-    ) -> BoxFuture<'_, Result<bool, PortError>> {
-        let _ = (value, ttl);
-        Box::pin(async move {
-            // Nothing is stored under this lock, so its nonce need not be unique.
-            let nonce = Nonce([0; 16]);
-            self.lease(name, nonce, Some(old_record), Duration::from_secs(1))
-                .await?;
-            self.release(name, nonce).await?;
-            Ok(false)
-        })
-    }
+    ) -> BoxFuture<'_, Result<bool, PortError>>;
 
     /// Adds to an unencrypted counter, saturating on overflow, and returns the sum. `ttl` counts from the counter's
     /// first increment. Counters are stored apart from values: the same name may have both.
@@ -157,21 +145,9 @@ pub trait Store: fmt::Debug + Send + Sync {
 
     /// The value of a counter, or `None` if there is none. After a call with `delete`, the counter starts anew.
     ///
-    /// The default uses [`Store::increment`]. It treats a counter of 0 as absent, and a deleted counter keeps its
-    /// expiry.
-    ///
     /// # Errors
     /// As [`Store::increment`].
-    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
-        Box::pin(async move {
-            const MIN_TTL: Duration = Duration::from_millis(1);
-            let value = self.increment(name, 0, MIN_TTL).await?;
-            if delete && value != 0 {
-                self.increment(name, value.saturating_neg(), MIN_TTL).await?;
-            }
-            Ok((value != 0).then_some(value))
-        })
-    }
+    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>>;
 
     /// Called under memory pressure. A store in this process's memory evicts its values, but no locks, holds or
     /// counters.

@@ -241,7 +241,12 @@ impl<'a> World<'a> {
             // Only the simulator checks what a node learns from earlier entries.
             node::Call::History(..) => return self.handle(n, Input::CallEnded(id, None)),
             // This log has no log-only entries, so the node starts an epoch instead.
-            node::Call::Flush(..) => return self.handle(n, Input::CallEnded(id, Some(CallResult::Unsupported))),
+            node::Call::Flush(channel, _) => {
+                return self.run(n, |machine, now, shared| {
+                    machine.replace_flush_with_epoch(channel, shared);
+                    machine.handle(now, Input::CallEnded(id, Some(CallResult::Done)), shared);
+                });
+            }
             node::Call::ReadStamp(_) | node::Call::WriteStamp(..) => unreachable!("starts are not searched"),
             node::Call::Forget(_) | node::Call::Purge(..) | node::Call::PublishMarker | node::Call::Writers => {
                 return self.handle(n, Input::CallEnded(id, Some(CallResult::Done)));

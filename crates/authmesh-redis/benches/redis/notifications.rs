@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, PortError};
+use authmesh_core::ports::{BoxFuture, Bus, BusEvent, BusStream, Origin, PortError};
 use authmesh_core::{AuthMesh, Namespace};
 use authmesh_redis::RedisAdapter;
 use authmesh_test_support::bench::{Figure, quantile};
@@ -167,9 +167,17 @@ impl std::fmt::Debug for TimedBus {
 
 impl Bus for TimedBus {
     fn subscribe(&self) -> BoxFuture<'_, Result<BusStream, PortError>> {
+        self.bus.subscribe()
+    }
+
+    fn tell(&self, member: Origin, message: Vec<u8>) -> BoxFuture<'_, Result<(), PortError>> {
+        self.bus.tell(member, message)
+    }
+
+    fn subscribe_as(&self, me: Origin) -> BoxFuture<'_, Result<BusStream, PortError>> {
         Box::pin(async move {
             let notifications = TimedNotifications {
-                notifications: self.bus.subscribe().await?,
+                notifications: self.bus.subscribe_as(me).await?,
                 timer: Arc::clone(&self.timer),
                 handed_out: false,
             };

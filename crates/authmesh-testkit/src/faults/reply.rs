@@ -20,7 +20,7 @@ pub enum Reply<'a> {
     Slice(&'a mut Result<LogSlice, PortError>),
     /// A table of revocations.
     Table(&'a mut Result<StoredTable, PortError>),
-    /// The result of `Mint` (starting an epoch), `FlushL2`, `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered`
+    /// The result of `Mint` (starting an epoch), `Renew`, `StoreValue`, `InsertIfAbsent` or `IsRegistered`
     /// (see [`Op`](super::Op)).
     Flag(&'a mut Result<bool, PortError>),
     /// The result of a call that returns no value.

@@ -121,7 +121,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             nonce,
         } => Reply::EpochStarted(adapter.mint(channel, expected, epoch, nonce).await?),
         Op::Flush(channel, nonce) => {
-            assert!(adapter.flush_l2(channel, nonce).await?);
+            adapter.flush_l2(channel, nonce).await?;
             Reply::Done
         }
         Op::History(channel, until) => Reply::Entries(adapter.read_until(channel, until, HISTORY_ENTRIES).await?),

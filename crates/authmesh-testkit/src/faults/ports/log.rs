@@ -119,7 +119,7 @@ impl<T: Log + ?Sized> Log for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<bool, PortError>> {
+    fn flush_l2(&self, channel: ChannelId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
         let forward = move || self.inner.flush_l2(channel, nonce);
         Box::pin(self.faults.request(Call::FlushL2 { channel, nonce }, forward))
     }

@@ -79,13 +79,12 @@ async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallR
     let id = StatementId::restatement(node.origin, channel);
     let sent_at = Instant::now();
     match try_call_redis(node, "commit", node.ports.log.flush_l2(channel, nonce)).await {
-        Ok(true) => {
+        Ok(()) => {
             node.commit_outages.end(channel);
             node.l2_outages.record_success(channel, sent_at);
             node.reports.record_commit_success(id);
             Some(CallResult::Done)
         }
-        Ok(false) => Some(CallResult::Unsupported),
         Err(error) => {
             node.commit_outages.record_failure(channel, sent_at);
             record_commit_failure(node, id, error);

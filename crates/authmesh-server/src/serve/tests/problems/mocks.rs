@@ -13,6 +13,8 @@ use tokio::time::{Instant, sleep};
 use super::STEP;
 use crate::output::{Destination, DropCounts, LineKind};
 use crate::serve::tests::*;
+use authmesh_core::proto::ident::Origin;
+use authmesh_core::proto::log::LogEntry;
 
 /// The state of everything around a node. The default is healthy.
 #[derive(Debug, Clone, Default)]
@@ -157,9 +159,19 @@ impl TokenSource for Mock<SelectResponse> {
 
 type LogResult<'a, T> = BoxFuture<'a, Result<T, PortError>>;
 
+macro_rules! forward {
+    ($($method:ident($($name:ident: $type:ty),*) -> $output:ty;)*) => {$(
+        fn $method(&self, $($name: $type),*) -> LogResult<'_, $output> {
+            self.1.$method($($name),*)
+        }
+    )*};
+}
+
 impl Bus for Mock<Arc<Cluster>> {
-    fn subscribe(&self) -> LogResult<'_, BusStream> {
-        self.1.subscribe()
+    forward! {
+        subscribe() -> BusStream;
+        subscribe_as(me: Origin) -> BusStream;
+        tell(member: Origin, message: Vec<u8>) -> ();
     }
 
     fn current_error(&self) -> Option<String> {
@@ -197,32 +209,21 @@ impl Log for Mock<Arc<Cluster>> {
         }
     }
 
-    fn heads(&self) -> LogResult<'_, LogHeads> {
-        self.1.heads()
-    }
-
     fn read(&self, channel: ChannelId, from: Position, limit: usize) -> LogResult<'_, LogSlice> {
         Log::read(&*self.1, channel, from, limit)
     }
 
-    fn load(&self, channel: ChannelId, known: Option<Digests>) -> LogResult<'_, StoredTable> {
-        self.1.load(channel, known)
-    }
-
-    fn mint(&self, channel: ChannelId, expected: Option<Epoch>, epoch: Epoch, nonce: Nonce) -> LogResult<'_, bool> {
-        self.1.mint(channel, expected, epoch, nonce)
-    }
-
-    fn read_stamp(&self, channel: ChannelId) -> LogResult<'_, LogStamp> {
-        self.1.read_stamp(channel)
-    }
-
-    fn write_stamp(&self, channel: ChannelId, server: ServerId) -> LogResult<'_, ()> {
-        self.1.write_stamp(channel, server)
-    }
-
-    fn purge(&self, channel: ChannelId, elements: Vec<StoredRevocation>) -> LogResult<'_, ()> {
-        self.1.purge(channel, elements)
+    forward! {
+        heads() -> LogHeads;
+        read_until(channel: ChannelId, until: Position, limit: usize) -> Vec<LogEntry>;
+        load(channel: ChannelId, known: Option<Digests>) -> StoredTable;
+        load_unproven(channel: ChannelId, known: Option<Digests>) -> (StoredTable, bool);
+        mint(channel: ChannelId, expected: Option<Epoch>, epoch: Epoch, nonce: Nonce) -> bool;
+        flush_l2(channel: ChannelId, nonce: Nonce) -> ();
+        read_stamp(channel: ChannelId) -> LogStamp;
+        write_stamp(channel: ChannelId, server: ServerId) -> ();
+        purge(channel: ChannelId, elements: Vec<StoredRevocation>) -> ();
+        reseal(channel: ChannelId, elements: Vec<(StoredRevocation, Vec<u8>)>) -> ();
     }
 }
 
