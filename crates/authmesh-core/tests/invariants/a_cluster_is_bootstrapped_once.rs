@@ -1,13 +1,14 @@
 //! Without Redis a cluster is bootstrapped once, by nodes that have met most of the seeds. A node that starts cut off
-//! from the others is blind, and its results say so. With Redis, a node that knows that its cluster exists does not
-//! bootstrap another one.
+//! from the others serves nothing. With Redis, a node that knows that its cluster exists does not bootstrap another
+//! one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::memory::{Cluster, HubGossip};
+use authmesh_core::ports::Gossip as _;
 use authmesh_core::proto::log_reader::LogReaderConfig;
-use authmesh_core::{Outcome, Subject, VerifyError};
+use authmesh_core::{Subject, VerifyError};
 
 use crate::support::{Site, Testbed, builder, eventually, faulty_wire, is_revoked, pass, until};
 
@@ -32,7 +33,7 @@ async fn cluster(testbed: &Testbed, expect: usize) -> (Vec<Arc<HubGossip>>, Vec<
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_or_a_group_that_starts_cut_off_is_blind() {
+async fn a_node_or_a_group_that_starts_cut_off_stays_unready() {
     start_cut_off(&["e"]).await;
     start_cut_off(&["d", "e"]).await;
 }
@@ -60,11 +61,14 @@ async fn start_cut_off(group: &[&str]) {
         }
     }
     for site in &again {
-        // It could not learn of the revocation, and its answer says that it is blind.
-        let answer = site.mesh.verifier().verify_detailed(&token).await.unwrap();
-        assert_eq!(answer.outcome, Outcome::Blind);
-        let sensitive = site.mesh.verifier().sensitive().verify_detailed(&token).await;
-        assert!(matches!(sensitive, Err(VerifyError::Blind { .. })));
+        let answer = site.mesh.verifier().verify_detailed(&token).await;
+        assert!(matches!(answer, Err(VerifyError::Blind { .. })), "{answer:?}");
+        let health = site.mesh.health();
+        let silent_address = gossips[0].address().unwrap().to_string();
+        assert!(
+            !health.ready && health.current_error().unwrap().contains(&silent_address),
+            "{health:?}"
+        );
     }
 
     testbed.heal(&sites, &again);

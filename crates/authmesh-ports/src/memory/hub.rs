@@ -73,8 +73,8 @@ impl Hub {
         }
     }
 
-    /// Sets the seeds. Without Redis, a node must reach more than half of them before it forms a new cluster. Default:
-    /// none; nodes form one once they see as many members as their settings expect.
+    /// Sets the seeds, as one DNS name would. Without Redis, a node must reach more than half of them before it forms a
+    /// new cluster. Default: none; nodes form one once they see as many members as their settings expect.
     #[doc(alias = "name_seeds")]
     pub fn set_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
@@ -357,9 +357,15 @@ impl Gossip for HubGossip {
                 .is_none_or(|it| it.has_left || it.events.is_closed());
             has_stopped && !state.cut_links.contains(&(self.address, *to))
         };
-        let vacant = members.into_iter().filter(is_refused);
+        let seeds = state.seeds.iter().filter(|seeds| seeds.contains(&self.address));
+        let listed = seeds.flatten();
+        let vacant = members
+            .iter()
+            .chain(listed.clone())
+            .filter(|address| is_refused(address));
         Box::pin(std::future::ready(Ok(GossipCensus {
-            vacant: vacant.map(|address| address.to_string()).collect(),
+            listed: listed.map(ToString::to_string).collect(),
+            vacant: vacant.map(ToString::to_string).collect(),
             ..GossipCensus::default()
         })))
     }

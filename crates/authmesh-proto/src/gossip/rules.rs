@@ -24,6 +24,8 @@ pub enum GossipRule {
     SyncBeforeConfirming,
     /// A node flushes L2 if it is admitted without a witness, beside a run that never left.
     FlushWithoutWitness,
+    /// A node does not serve without the revocations while DNS lists a node that it does not reach.
+    ListedNodesRuleOutOutage,
 }
 
 #[derive(Debug, Clone, Copy, Default)]

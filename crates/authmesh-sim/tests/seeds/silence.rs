@@ -55,6 +55,7 @@ fn the_checker_notices_every_missing_rule_of_silence() {
         let (scenario, first_seed): (fn(u64) -> Scenario, _) = match defect {
             Defect::ConfirmedDuringRemoval => (Scenario::paused_and_forgotten, 0),
             Defect::SilenceAdmits | Defect::ListedAddressesIgnored => (Scenario::partitions, 139),
+            Defect::ListedNodesIgnoredInOutage => (Scenario::partitions, 0),
             // Its control is among the losses.
             Defect::LostRunNotFlushed => continue,
             _ => (Scenario::partitions, 23),

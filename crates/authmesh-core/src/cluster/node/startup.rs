@@ -67,10 +67,19 @@ impl Node {
             .filter(|_| self.machine().awaits_revocations());
         let cause = self.startup.cause.get().filter(|_| !self.has_revocations());
 
-        match (log_error, summary_cause.or(cause)) {
-            (Some(log_error), Some(cause)) => Some(format!("{log_error}; {cause}")),
-            (log_error, cause) => log_error.or_else(|| cause.cloned()),
-        }
+        let causes = log_error.into_iter().chain(summary_cause.or(cause).cloned());
+        let causes = Vec::from_iter(causes.chain(self.describe_unreached_nodes()));
+        (!causes.is_empty()).then(|| causes.join("; "))
+    }
+
+    fn describe_unreached_nodes(&self) -> Option<String> {
+        let addresses = Vec::from_iter(self.machine().gossip()?.unreached_addresses()).join(", ");
+        (!addresses.is_empty()).then(|| {
+            format!(
+                "a seed name lists nodes that may have the revocations, but do not respond to gossip: {addresses}. \
+                 Restore the network, or remove those that have stopped from DNS"
+            )
+        })
     }
 
     /// Describes the data that this node still waits for, if any.

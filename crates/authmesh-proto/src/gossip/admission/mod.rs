@@ -2,6 +2,8 @@
 //!
 //! Two or more nodes that reach neither Redis nor this node can keep each other coherent for `redis_limit`. Silence
 //! cannot tell them from crashed nodes. So this node needs a *witness*, or evidence that their addresses are *vacant*.
+//!
+//! A node that reaches no Redis needs the same evidence before it serves without the revocations.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -96,6 +98,8 @@ pub(super) struct Admission {
     admitted_write_at: Option<Moment>,
     /// [`Moment::NEVER`] while a census is in progress.
     next_census: Moment,
+    /// The listed addresses that were not vacant, in the last census that listed any. DNS may fail in a partition too.
+    occupied: BTreeSet<String>,
 }
 
 // What the node sees.
@@ -106,6 +110,7 @@ impl Admission {
             attempt: None,
             admitted_write_at: None,
             next_census: Moment::ORIGIN,
+            occupied: BTreeSet::new(),
         }
     }
 
@@ -188,9 +193,22 @@ impl Admission {
         Some(unconfirmed.map(|member| member.address.clone()).collect())
     }
 
+    /// Begins a census for [`Admission::unreached_addresses`] if one is due.
+    pub(super) fn begin_census_of_seeds(&mut self, now: Moment) -> bool {
+        let is_due = now >= self.next_census;
+        if is_due {
+            self.next_census = Moment::NEVER;
+        }
+        is_due
+    }
+
     /// `None`: the census has failed.
     pub(super) fn on_census(&mut self, now: Moment, census: Option<Census>) {
         self.next_census = now.plus(CENSUS_PERIOD);
+        if let Some(census) = census.as_ref().filter(|census| !census.listed.is_empty()) {
+            self.occupied = &census.listed - &census.vacant;
+            self.occupied.remove(&self.own_address);
+        }
         if let Some(attempt) = &mut self.attempt {
             attempt.census = census.map(|census| (now, census));
         }
@@ -261,6 +279,18 @@ impl Admission {
         addresses.retain(|address| !is_vacant(address));
         let vacant = count - addresses.len();
         (addresses, vacant)
+    }
+
+    /// The listed addresses at which a node may run that SWIM does not reach.
+    pub(super) fn unreached_addresses<'a>(
+        &'a self,
+        members: &'a BTreeMap<Origin, Member>,
+    ) -> impl Iterator<Item = &'a str> {
+        let is_reached = |address: &str| members.values().any(|it| it.is_up && it.address == address);
+        self.occupied
+            .iter()
+            .map(String::as_str)
+            .filter(move |address| !is_reached(address))
     }
 
     /// Returns whether these addresses differ from those of the previous call.

@@ -227,3 +227,29 @@ fn one_census_runs_at_a_time_with_a_pause_and_none_after_the_admission() {
     node.admission.end();
     assert_eq!(node.begin_census(20), None);
 }
+
+#[test]
+fn a_listed_address_is_unreached_until_it_responds_is_vacant_or_leaves_dns() {
+    let mut node = Fixture::beside(&[1]);
+    let unreached_after = |node: &mut Fixture, listed: &[u8], vacant: &[u8]| -> BTreeSet<String> {
+        let census = Census {
+            listed: addresses(listed),
+            vacant: addresses(vacant),
+            ..Census::default()
+        };
+        node.admission.on_census(at(0), Some(census));
+        node.admission
+            .unreached_addresses(&node.members)
+            .map(Into::into)
+            .collect()
+    };
+    assert_eq!(unreached_after(&mut node, &[0, 1, 2, 3], &[]), addresses(&[1, 2, 3]));
+    assert_eq!(
+        unreached_after(&mut node, &[], &[]),
+        addresses(&[1, 2, 3]),
+        "DNS has failed"
+    );
+    node.respond(0, 1);
+    assert_eq!(unreached_after(&mut node, &[0, 1, 2, 3], &[2]), addresses(&[3]));
+    assert_eq!(unreached_after(&mut node, &[0, 1], &[]), addresses(&[]));
+}

@@ -102,6 +102,8 @@ pub(super) struct Responses {
     /// To the last read of the heads.
     pub(super) of_redis: bool,
     pub(super) of_members: bool,
+    /// DNS lists nodes that have not responded, and are not known to have stopped.
+    pub(super) has_unreached_nodes: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -435,7 +437,8 @@ impl Startup {
         // A log in this node's own memory shows nothing about other nodes.
         let has_response = (self.shares_log && (responses.of_redis || awaits_load)) || responses.of_members;
         // Silence counts only once the node no longer knows of revocations that it lacks.
-        self.is_cut_off = self.outage.record_call(now.boot, has_response || self.must_join());
+        let lacks_revocations = self.must_join() || (responses.has_unreached_nodes && !self.has_read_whole_snapshot);
+        self.is_cut_off = self.outage.record_call(now.boot, has_response || lacks_revocations);
     }
 
     /// Whether the node has read every table, but cannot follow the logs because Redis rejects writes. That is an

@@ -7,6 +7,7 @@ use crate::node::tests::fixtures::*;
 const SILENCE: Responses = Responses {
     of_redis: false,
     of_members: false,
+    has_unreached_nodes: false,
 };
 
 fn startup() -> Startup {
