@@ -318,7 +318,7 @@ fn join(run_size: &RunSize) -> Vec<Figure> {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
             times.push(begin.elapsed().as_secs_f64());
-            assert_eq!(joined.stats().marks, run_size.revocations);
+            assert_eq!(joined.stats().revocations(), run_size.revocations);
             joined.shutdown().await;
         }
         times

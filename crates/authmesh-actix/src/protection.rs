@@ -124,9 +124,9 @@ where
 fn store_caller(request: &ServiceRequest, admission: Admission) -> ResponseChanges {
     // An outer middleware may already have stored the scope.
     if admission.is_new {
-        request.extensions_mut().insert(admission.scope);
+        request.extensions_mut().insert(admission.scope.clone());
     }
-    admission.finish
+    admission.into_response_changes()
 }
 
 fn reject<B>(guard: &Guard, request: ServiceRequest, rejection: &Rejection) -> ServiceResponse<EitherBody<B>> {

@@ -156,9 +156,8 @@ pub mod internal {
     pub use crate::verify::claims::check_unsigned_payload;
 }
 
-mod former_names;
 #[doc(hidden)]
-pub mod proto;
+pub use authmesh_proto as proto;
 
 #[doc(inline)]
 pub use authmesh_jose as jose;
@@ -217,7 +216,7 @@ pub use verify::misses::{MissCause, MissReport};
 pub use verify::policy::{ClaimNames, ClaimRule, Policy, Rules};
 pub use verify::recheck::RecheckStatus;
 pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
-/// For middleware. Hidden, but stable.
+/// For middleware.
 #[doc(hidden)]
 pub use verify::verifier::RetainedVerification;
 pub use verify::verifier::{
@@ -227,15 +226,3 @@ pub use verify::verifier::{
 #[doc(hidden)]
 pub use verify::verifier::{Refusal, TokenWatch};
 pub use verify::{offline, possession};
-
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{
-    CacheValue as Load, CleanupCounts as Cleaned, ComparisonCounts as Checked, ConsistencyReport as Report,
-    EndReason as Ended, ExplainedRevocation as ExplainedMark, InconsistencyDetail as Explained,
-    LatencyHistogram as Durations, LogReaderConfig as FollowerConfig, ObserveOptions as Observation,
-    ParseRevocationIdError as BadMarkId, PendingRevocation as Revocation, RetainedVerification as Kept,
-    RevocationId as MarkId, RevocationInfo as MarkInfo, RevocationPage as MarkPage, RevocationQuery as MarkQuery,
-    RevocationRequest as RevocationOrder, RevocationWarning as Doubt, Verification as Answer, VerifiedBy as VouchedBy,
-    WriteOptions as WriteRules, WriteOutcome as Written,
-};

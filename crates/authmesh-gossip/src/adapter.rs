@@ -68,12 +68,6 @@ impl SwimGossip {
         Self::with_packet_filter(config, Arc::new(AllowAll))
     }
 
-    /// An alias of [`SwimGossip::with_packet_filter`], kept for compatibility.
-    #[doc(hidden)]
-    pub fn sieved(config: GossipConfig, packet_filter: Arc<dyn PacketFilter>) -> Result<Self, ConfigError> {
-        Self::with_packet_filter(config, packet_filter)
-    }
-
     /// Like [`SwimGossip::new`], with a packet filter that lets tests drop traffic.
     ///
     /// # Errors

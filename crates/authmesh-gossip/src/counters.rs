@@ -47,17 +47,17 @@ impl Counters {
     pub(crate) fn read(&self) -> GossipCounts {
         let mut counts = GossipCounts::default();
         counts.datagrams_sent = self.datagrams_sent.get();
-        counts.datagrams_taken = self.datagrams_accepted.get();
+        counts.datagrams_accepted = self.datagrams_accepted.get();
         counts.bytes_sent = self.bytes_sent.get();
         counts.bytes_received = self.bytes_received.get();
-        counts.unopened = self.undecryptable.get();
+        counts.decryption_failures = self.undecryptable.get();
         counts.replayed = self.replayed.get();
         counts.limited = self.limited.get();
         counts.malformed = self.malformed.get();
         counts.challenged = self.challenged.get();
         counts.dropped = self.dropped.get();
         counts.streams_opened = self.streams_opened.get();
-        counts.streams_taken = self.streams_accepted.get();
+        counts.streams_accepted = self.streams_accepted.get();
         counts.members = self.members.get();
         counts
     }

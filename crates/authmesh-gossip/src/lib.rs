@@ -42,6 +42,3 @@ pub use builder::WithSwim;
 pub use config::SeedError;
 pub use config::{ConfigError, GossipConfig};
 pub use packet_filter::PacketFilter;
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub use packet_filter::PacketFilter as Sieve;

@@ -58,7 +58,6 @@ pub enum JsonError {
 /// RFC 8259 section 8.1 allows a parser to ignore the mark. Do not use it for the parts of a token: signed bytes are
 /// read unchanged.
 #[must_use]
-#[doc(alias = "document")]
 pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
     let (utf16, decode_unit): (_, fn([u8; 2]) -> u16) = match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => return Cow::Borrowed(rest),
@@ -72,13 +71,6 @@ pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
         Ok(text) if rest.is_empty() => Cow::Owned(text.into_bytes()),
         _ => Cow::Borrowed(bytes),
     }
-}
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-#[must_use]
-pub fn document(bytes: &[u8]) -> Cow<'_, [u8]> {
-    to_utf8(bytes)
 }
 
 /// Parses one JSON text.

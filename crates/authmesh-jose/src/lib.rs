@@ -41,7 +41,6 @@ mod algorithm;
 pub mod base64url;
 mod embedded;
 mod error;
-mod former_names;
 mod header;
 mod jwk;
 mod jws;

@@ -198,13 +198,11 @@ impl KeySet {
 
     /// Whether a key has this `kid`.
     #[must_use]
-    #[doc(alias = "names")]
     pub fn contains_kid(&self, kid: &str) -> bool {
         !self.by_kid(kid).is_empty()
     }
 
     /// The keys of this set that `other` does not have.
-    #[doc(alias = "added_to")]
     pub fn difference<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<VerificationKey>> {
         self.keys
             .iter()
@@ -258,7 +256,6 @@ impl KeySet {
 
     /// The keys with this `kid`.
     #[must_use]
-    #[doc(alias = "named")]
     pub fn by_kid(&self, kid: &str) -> &[Arc<VerificationKey>] {
         let start = self.keys.partition_point(|key| key.kid.as_deref() < Some(kid));
         let rest = &self.keys[start..];

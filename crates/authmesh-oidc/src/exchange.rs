@@ -66,7 +66,7 @@ impl Document {
         match status.as_u16() {
             400 if self.is_about_a_token() => UpstreamFault::TokenSpecific,
             429 | 502..=504 if self.is_about_a_token() => UpstreamFault::Unavailable,
-            _ => UpstreamFault::INVALID_RESPONSE,
+            _ => UpstreamFault::InvalidResponse,
         }
     }
 

@@ -139,7 +139,7 @@ pub(crate) fn config_error(message: String) -> UpstreamError {
 
 /// An error for a response that cannot be used.
 pub(crate) fn response_error(message: String) -> UpstreamError {
-    UpstreamError::new(UpstreamFault::INVALID_RESPONSE, message)
+    UpstreamError::new(UpstreamFault::InvalidResponse, message)
 }
 
 fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {

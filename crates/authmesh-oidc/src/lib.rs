@@ -88,7 +88,6 @@ mod endpoint;
 mod exchange;
 mod failure;
 mod form;
-mod former_names;
 mod headers;
 mod introspection;
 mod members;
@@ -107,7 +106,3 @@ pub use introspection::{Introspection, SignedResponses};
 pub use sign_out::{SignOut, SignOutOutcome};
 pub use source::HttpKeySource;
 pub use userinfo::UserInfo;
-
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{SignOutOutcome as SignedOut, SignedResponses as SignedAnswers};

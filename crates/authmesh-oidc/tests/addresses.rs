@@ -64,7 +64,7 @@ async fn a_discovery_document_cannot_name_a_private_address() {
     let http = strict().resolve("login.example.com", address).build().unwrap();
     let source = HttpKeySource::discover(&issuer, &http).unwrap();
     let error = fetch_keys(&source).await.unwrap_err();
-    assert_error(&error, UpstreamFault::INVALID_RESPONSE, &["loopback"]);
+    assert_error(&error, UpstreamFault::InvalidResponse, &["loopback"]);
     assert_eq!(provider.paths(), ["/.well-known/openid-configuration"]);
 }
 

@@ -19,7 +19,7 @@ fn source(issuer: &str) -> HttpKeySource {
 /// Checks that a new source refuses the provider's responses, with an error that contains `word`.
 async fn refuses(provider: &MockProvider, word: &str) {
     let error = fetch_keys(&source(&provider.issuer())).await.unwrap_err();
-    assert_error(&error, UpstreamFault::INVALID_RESPONSE, &[word]);
+    assert_error(&error, UpstreamFault::InvalidResponse, &[word]);
 }
 
 async fn advance(secs: u64) {

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::fixture::{NOW, OPENID, assert_error, basic, clock, local};
 use authmesh_core::jose::{Algorithm, AlgorithmSet, KeySet, KeySetLimits, verify_jws};
-use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, TokenSpecific, Unavailable, Unreachable};
+use authmesh_core::ports::UpstreamFault::{
+    Configuration, InvalidResponse, Timeout, TokenSpecific, Unavailable, Unreachable,
+};
 use authmesh_core::ports::{ActiveToken, TokenSource, TokenState, UpstreamError};
 use authmesh_oidc::{
     AssertionAudience, ClientAuth, HttpClient, HttpClientBuilder, Introspection, PrivateKeyJwt, SigningKey,
@@ -107,7 +109,7 @@ async fn a_null_member_counts_as_absent() {
     };
     assert!(token == expected, "{}", String::from_utf8_lossy(&token.claims));
     let refused = error(|_| json(r#"{"active":null}"#)).await;
-    assert_error(&refused, Answer, &["no member \"active\""]);
+    assert_error(&refused, InvalidResponse, &["no member \"active\""]);
 }
 
 #[tokio::test]
@@ -226,16 +228,16 @@ async fn an_invalid_response_is_an_error_and_not_inactive() {
         (r#"{"active":true,"exp":"soon"}"#, "exp is not a time"),
         (r#"{"active":true} {}"#, "not JSON"),
     ] {
-        assert_error(&error(move |_| json(body)).await, Answer, &[word]);
+        assert_error(&error(move |_| json(body)).await, InvalidResponse, &[word]);
     }
     let html = error(|_| answer("200 OK", "text/html", "", "<form>")).await;
-    assert_error(&html, Answer, &["HTML page"]);
+    assert_error(&html, InvalidResponse, &["HTML page"]);
     let jwt = error(|_| answer("200 OK", "application/token-introspection+jwt", "", "a.b.c")).await;
-    assert_error(&jwt, Answer, &["signed response, which was not requested"]);
+    assert_error(&jwt, InvalidResponse, &["signed response, which was not requested"]);
     let redirect = error(|_| status("307 Temporary Redirect", "Location: https://other.example/\r\n")).await;
-    assert_error(&redirect, Answer, &["redirect", "https://other.example/"]);
+    assert_error(&redirect, InvalidResponse, &["redirect", "https://other.example/"]);
     let down = error(|_| status("500 Internal Server Error", "")).await;
-    assert_error(&down, Answer, &["500"]);
+    assert_error(&down, InvalidResponse, &["500"]);
     for line in ["502 Bad Gateway", "504 Gateway Timeout"] {
         assert_error(&error(move |_| status(line, "")).await, Unavailable, &[&line[..3]]);
     }

@@ -122,7 +122,7 @@ async fn type_issuer_audience_and_time_must_match() {
         ),
     ] {
         let error = setup.introspect(response(header, claims.clone())).await.unwrap_err();
-        assert_eq!(error.fault, UpstreamFault::INVALID_RESPONSE, "{claims}: {}", error.what);
+        assert_eq!(error.fault, UpstreamFault::InvalidResponse, "{claims}: {}", error.what);
         assert!(error.what.contains(word), "{word}: {}", error.what);
     }
 }
@@ -143,7 +143,7 @@ async fn a_response_with_an_invalid_signature_is_refused() {
         (r#"{"active":true}"#.to_owned(), "rejected"),
     ] {
         let error = setup.introspect(jws.as_str()).await.unwrap_err();
-        assert_eq!(error.fault, UpstreamFault::INVALID_RESPONSE, "{jws}");
+        assert_eq!(error.fault, UpstreamFault::InvalidResponse, "{jws}");
         assert!(error.what.contains(word), "{jws}: {}", error.what);
     }
     let strict =
@@ -161,7 +161,7 @@ async fn a_plain_response_is_refused_if_signed_ones_are_required() {
     let keys = Arc::new(FixedKeys::new(signer::PUBLIC));
     let source = source(&provider.issuer(), SignedResponses::new(ISSUER, keys)).unwrap();
     let error = source.ask("opaque").await.unwrap_err();
-    assert_error(&error, UpstreamFault::INVALID_RESPONSE, &["unsigned JSON"]);
+    assert_error(&error, UpstreamFault::InvalidResponse, &["unsigned JSON"]);
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use crate::fixture::{KEYS, assert_error, fetch_keys, local};
-use authmesh_core::ports::UpstreamFault::{Answer, Configuration, Timeout, Unreachable};
+use authmesh_core::ports::UpstreamFault::{Configuration, InvalidResponse, Timeout, Unreachable};
 use authmesh_core::ports::{FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError};
 use authmesh_oidc::{HttpClient, HttpClientBuilder, HttpKeySource};
 use authmesh_test_support::mock_provider::{Flood, MockProvider, Reply, answer, json, json_with, status};
@@ -118,7 +118,7 @@ async fn requests_for_keys_carry_the_present_token_of_a_file() {
 #[tokio::test]
 async fn not_modified_without_a_tag_is_an_error() {
     let provider = MockProvider::scripted(|_| status("304 Not Modified", "")).await;
-    assert_error(&error(&provider, local()).await, Answer, &["304"]);
+    assert_error(&error(&provider, local()).await, InvalidResponse, &["304"]);
 }
 
 #[tokio::test]
@@ -138,7 +138,11 @@ async fn an_entity_tag_that_is_not_a_header_value_is_not_sent() {
 async fn a_redirect_is_refused_and_not_followed() {
     let provider = MockProvider::scripted(|_| status("302 Found", "Location: /elsewhere?hidden\r\n")).await;
     let error = error(&provider, local()).await;
-    assert_error(&error, Answer, &["302", "/elsewhere", "Configure the final address"]);
+    assert_error(
+        &error,
+        InvalidResponse,
+        &["302", "/elsewhere", "Configure the final address"],
+    );
     assert_eq!(provider.paths().len(), 1);
 }
 
@@ -147,7 +151,7 @@ async fn a_body_with_a_content_length_over_the_limit_is_not_read() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nContent-Length: 10485760\r\n\r\n";
     let provider = MockProvider::scripted(move |_| Reply::dripping(head)).await;
     let refused = error(&provider, local()).await;
-    assert_error(&refused, Answer, &["10485760 bytes, but the limit is 524288"]);
+    assert_error(&refused, InvalidResponse, &["10485760 bytes, but the limit is 524288"]);
 }
 
 #[tokio::test]
@@ -155,7 +159,7 @@ async fn an_endless_body_is_read_only_up_to_the_limit() {
     let head = "HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nTransfer-Encoding: chunked\r\n\r\n";
     let provider = MockProvider::scripted(move |_| Reply::ThenFlood(head.to_owned())).await;
     let refused = error(&provider, local()).await;
-    assert_error(&refused, Answer, &["HttpClientBuilder::key_set_limit"]);
+    assert_error(&refused, InvalidResponse, &["HttpClientBuilder::key_set_limit"]);
     let Flood::Stopped(sent) = provider.flood().await else {
         panic!("the client read everything");
     };
@@ -176,7 +180,7 @@ async fn the_body_limit_is_exact() {
         let fetched = fetch_keys(&exact).await.unwrap();
         assert_eq!(fetched.body, FetchedBody::Document(KEYS.into()));
         let refused = error(&provider, local().key_set_limit(KEYS.len() - 1)).await;
-        assert_error(&refused, Answer, &["the limit is 10"]);
+        assert_error(&refused, InvalidResponse, &["the limit is 10"]);
     }
 }
 
@@ -216,9 +220,13 @@ async fn the_body_matters_more_than_its_content_type() {
         ("image/png", "content of type \"image/png\""),
     ] {
         let provider = MockProvider::scripted(move |_| answer("200 OK", content_type, "", page)).await;
-        assert_error(&error(&provider, local()).await, Answer, &[word]);
+        assert_error(&error(&provider, local()).await, InvalidResponse, &[word]);
         // The error names the type, not the length.
-        assert_error(&error(&provider, local().key_set_limit(9)).await, Answer, &[word]);
+        assert_error(
+            &error(&provider, local().key_set_limit(9)).await,
+            InvalidResponse,
+            &[word],
+        );
         for body in [KEYS.to_owned(), format!("\u{feff}\r\n{KEYS}")] {
             let sent = body.clone();
             let provider = MockProvider::scripted(move |_| answer("200 OK", content_type, "", &sent)).await;
@@ -227,7 +235,7 @@ async fn the_body_matters_more_than_its_content_type() {
         }
     }
     let provider = MockProvider::scripted(|_| json_with("Content-Encoding: br\r\n", "\u{1}")).await;
-    assert_error(&error(&provider, local()).await, Answer, &["compressed"]);
+    assert_error(&error(&provider, local()).await, InvalidResponse, &["compressed"]);
     let without_type = format!("HTTP/1.1 200 OK\r\nContent-Length: {{length}}\r\n\r\n{KEYS}");
     let provider = MockProvider::scripted(move |_| Reply::Whole(without_type.clone())).await;
     assert!(fetch(&provider, KeyFetch::default()).await.is_ok());
@@ -257,7 +265,7 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
     let bomb = gzip(&vec![b' '; 10 << 20]);
     assert!(bomb.len() < 100_000);
     let error = ask("Content-Encoding: gzip\r\n", bomb, 100_000).await.unwrap_err();
-    assert_error(&error, Answer, &["HttpClientBuilder::key_set_limit"]);
+    assert_error(&error, InvalidResponse, &["HttpClientBuilder::key_set_limit"]);
     let exact = gzip(&[b'{'; 1_000]);
     assert!(ask("", exact.clone(), 1_000).await.is_ok());
     assert!(ask("", exact, 999).await.is_err());
@@ -265,7 +273,7 @@ async fn a_gzip_document_is_unpacked_up_to_the_limit() {
     let mut damaged = gzip(KEYS.as_bytes());
     damaged.truncate(damaged.len() - 9);
     let error = ask("", damaged, 1_000).await.unwrap_err();
-    assert_error(&error, Answer, &["a damaged gzip file"]);
+    assert_error(&error, InvalidResponse, &["a damaged gzip file"]);
 }
 
 #[tokio::test]
@@ -283,7 +291,7 @@ async fn retry_after_is_passed_on_and_capped() {
     ] {
         let provider = MockProvider::scripted(move |_| status(line, header)).await;
         let error = error(&provider, local()).await;
-        assert_error(&error, Answer, &[&line[..3]]);
+        assert_error(&error, InvalidResponse, &[&line[..3]]);
         assert_eq!(error.retry_after, expected.map(Duration::from_secs), "{line}");
     }
 }
@@ -297,7 +305,7 @@ async fn other_statuses_are_errors() {
         "500 Internal Server Error",
     ] {
         let provider = MockProvider::scripted(move |_| status(line, "")).await;
-        assert_error(&error(&provider, local()).await, Answer, &[&line[..3]]);
+        assert_error(&error(&provider, local()).await, InvalidResponse, &[&line[..3]]);
         assert_eq!(provider.paths().len(), 1, "no hidden retry");
     }
 }

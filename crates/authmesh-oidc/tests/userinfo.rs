@@ -241,7 +241,7 @@ async fn a_failure_names_the_status_and_the_time_to_wait() {
     let blocked = fetch_userinfo(|_| answer("403 Forbidden", "application/json", "", r#"{"error":"blocked"}"#)).await;
     assert_error(
         &blocked.unwrap_err(),
-        UpstreamFault::INVALID_RESPONSE,
+        UpstreamFault::InvalidResponse,
         &["403", "blocked"],
     );
     let slow = fetch_userinfo(|_| status("429 Too Many Requests", "Retry-After: 3\r\n"))
@@ -262,7 +262,7 @@ async fn a_response_without_a_subject_is_an_error() {
         ("", "not JSON"),
     ] {
         let error = fetch_userinfo(move |_| json(body)).await.unwrap_err();
-        assert_error(&error, UpstreamFault::INVALID_RESPONSE, &[word]);
+        assert_error(&error, UpstreamFault::InvalidResponse, &[word]);
     }
     let html = fetch_userinfo(|_| answer("200 OK", "text/html", "", "<form>"))
         .await

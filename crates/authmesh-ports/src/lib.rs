@@ -6,6 +6,5 @@
 #![deny(missing_docs)]
 
 pub mod clock;
-mod former_names;
 pub mod memory;
 pub mod ports;

@@ -35,7 +35,6 @@ impl TokenBucket {
     ///
     /// # Errors
     /// The time until such a permit is available.
-    #[doc(alias = "take_above_reserve")]
     pub fn take_leaving(&mut self, reserve: u32, now: Moment) -> Result<(), Duration> {
         let full_at = self.full_at.max(now).plus(self.period);
         let capacity = self.period.saturating_mul(self.burst.saturating_sub(reserve));

@@ -126,8 +126,8 @@ impl Store for RedisAdapter {
             match reply.as_deref() {
                 Some(b"T") => Ok(HoldOutcome::Taken),
                 Some(b"R") => Ok(HoldOutcome::Renewed),
-                Some(b"C") => Ok(HoldOutcome::TOO_MANY_WRITERS),
-                Some(b"U") => Ok(HoldOutcome::NO_LOG),
+                Some(b"C") => Ok(HoldOutcome::TooManyWriters),
+                Some(b"U") => Ok(HoldOutcome::NoLog),
                 _ => Err(unreadable(self.link().peer())),
             }
         })
@@ -301,7 +301,7 @@ fn parse_read(channel: ChannelId, replies: Vec<Value>) -> Option<StoreRead> {
 fn parse_lock(reply: Value) -> Option<LeaseOutcome> {
     let mut parts = array(reply)?.into_iter();
     match &bytes(parts.next()?)?[..] {
-        b"U" => Some(LeaseOutcome::NO_LOG),
+        b"U" => Some(LeaseOutcome::NoLog),
         b"P" => Some(LeaseOutcome::Present),
         b"B" => Some(LeaseOutcome::OnHold),
         b"H" => Some(LeaseOutcome::Held(Nonce(bytes(parts.next()?)?.try_into().ok()?))),

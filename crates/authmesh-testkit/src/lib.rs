@@ -57,7 +57,6 @@
 mod clock;
 pub mod faults;
 pub mod forge;
-mod former_names;
 mod issuer;
 mod mesh;
 mod wait;
@@ -67,10 +66,3 @@ pub use faults::{Action, Call, Failure, Fault, FaultBuilder, Faults, Faulty, Inc
 pub use issuer::{AUDIENCE, ISSUER, IssuerBuilder, JwksEndpoint, OpaqueTokens, TestIssuer, TokenBuilder};
 pub use mesh::{MeshBuilder, SignOutStep, TestMesh, TestNode, fast_log_reader, key_ring};
 pub use wait::{DEADLINE, eventually, with_deadline};
-
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{
-    FaultBuilder as When, IncomingEvent as Heard, JwksEndpoint as Published, TokenBuilder as Mint,
-    fast_log_reader as quick, with_deadline as soon,
-};

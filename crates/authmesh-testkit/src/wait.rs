@@ -23,7 +23,6 @@ pub async fn eventually<F: Future<Output = bool>>(description: &str, mut conditi
 ///
 /// # Panics
 /// After [`DEADLINE`], with `description` in the message.
-#[doc(alias = "soon")]
 pub async fn with_deadline<T>(description: &str, future: impl Future<Output = T>) -> T {
     match tokio::time::timeout(DEADLINE, future).await {
         Ok(value) => value,

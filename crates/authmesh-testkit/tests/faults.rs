@@ -477,7 +477,7 @@ async fn a_key_source_returns_the_chosen_errors() {
     assert_eq!(fetch().await.unwrap_err().fault, UpstreamFault::Unreachable);
     source.faults().on(Op::Fetch).once().lose();
     assert_eq!(fetch().await.unwrap_err().fault, UpstreamFault::Timeout);
-    let mut busy = UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "503");
+    let mut busy = UpstreamError::new(UpstreamFault::InvalidResponse, "503");
     busy.retry_after = Some(SECOND);
     source.faults().on(Op::Fetch).once().fail_with(busy.clone());
     assert_eq!(fetch().await.unwrap_err(), busy);

@@ -68,22 +68,18 @@ impl Refusal {
 /// What has taken effect when a call fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Done")]
 pub enum PartialEffect {
     /// Nothing, except perhaps a row whose token value was never returned.
     Nothing,
     /// The tokens were revoked in the cluster, so every node rejects them for a day. The table may not be updated yet.
-    Marked,
+    RevokedInCluster,
 }
 
 impl PartialEffect {
-    /// Another name for [`Self::Marked`].
-    pub const REVOKED_IN_CLUSTER: Self = Self::Marked;
-
     const fn message_suffix(self) -> &'static str {
         match self {
             Self::Nothing => "",
-            Self::Marked => "; the tokens are already rejected; repeat the call to complete it",
+            Self::RevokedInCluster => "; the tokens are already rejected; repeat the call to complete it",
         }
     }
 }
@@ -99,7 +95,7 @@ impl Error {
     /// Adds to the error that the cluster already rejects the tokens.
     pub(crate) fn with_revocation_in_effect(mut self) -> Self {
         if let Self::Unavailable { done, .. } = &mut self {
-            *done = PartialEffect::REVOKED_IN_CLUSTER;
+            *done = PartialEffect::RevokedInCluster;
         }
         self
     }

@@ -48,7 +48,6 @@ mod clock;
 mod elsewhere;
 mod error;
 mod failures;
-mod former_names;
 mod metrics;
 mod new;
 mod record;
@@ -94,11 +93,3 @@ pub use value::{ParseTokenIdError, TokenId, Value};
 pub mod internal {
     pub use crate::tokens::import_keys;
 }
-
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{
-    EarlierRevocation as EndedEarlier, ImportedKey as Imported, IssuedToken as Issued, NewToken as New,
-    ParseTokenIdError as BadId, PartialEffect as Done, RestoreOutcome as Restored, RevocationTarget as Revoked,
-    RevokeOutcome as Ended, RotationOutcome as Rotated, SigningAlgorithm as Signature, UnusedPage as Unused,
-};

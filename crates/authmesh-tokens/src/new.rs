@@ -44,7 +44,6 @@ impl TokenType {
 /// An API key, single-use link, one-time code or session to pass to [`Tokens::create`](crate::Tokens::create).
 #[derive(Debug, Clone)]
 #[must_use = "pass it to `Tokens::create`"]
-#[doc(alias = "New")]
 pub struct NewToken {
     pub(crate) token_type: TokenType,
     pub(crate) owner: String,
@@ -124,7 +123,6 @@ impl NewToken {
     /// Consuming this link or code also revokes the owner's tokens of this kind, as
     /// [`Tokens::revoke_all`](crate::Tokens::revoke_all) does. Except with `consume_in`, API keys with `tokens:` scopes
     /// stay valid. Default: none.
-    #[doc(alias = "ends")]
     pub fn also_revokes(mut self, kind: impl Into<String>) -> Self {
         self.row_data.ends = Some(kind.into());
         self

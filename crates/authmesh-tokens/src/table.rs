@@ -153,7 +153,6 @@ impl Table {
     ///
     /// # Errors
     /// When the prefix has other characters or another length.
-    #[doc(alias = "brand")]
     pub fn prefix(mut self, brand: &str) -> Result<Self, Error> {
         let problem = "the token prefix must have 1 to 20 lower-case letters and digits";
         self.brand = Brand::new(brand).ok_or_else(|| Error::Invalid(problem.into()))?;
@@ -162,7 +161,6 @@ impl Table {
 
     /// The algorithm of new signing keys. Default: ES256.
     #[must_use]
-    #[doc(alias = "signature")]
     pub const fn signing_algorithm(mut self, signature: SigningAlgorithm) -> Self {
         self.signature = signature;
         self
@@ -203,7 +201,6 @@ impl Table {
     ///
     /// # Errors
     /// When the node was built without the table.
-    #[doc(alias = "on")]
     pub async fn tokens(&self, mesh: &AuthMesh) -> Result<Tokens, Error> {
         let signing = self.signing.get().ok_or_else(|| {
             Error::Invalid("build the node with this table first: AuthMesh::builder().tokens(&table, ..)".into())

@@ -75,17 +75,14 @@ impl KeyUse {
 pub struct KeyUses {
     /// The uses of each key, by the key's ID.
     pub keys: BTreeMap<SealKeyId, KeyUse>,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub untold: u64,
+    pub(crate) sessions_with_unknown_key: u64,
 }
 
 impl KeyUses {
     /// Live sessions whose key is unknown, because an older release created or refreshed them. They may need any key.
     #[must_use]
-    #[doc(alias = "untold")]
     pub const fn sessions_with_unknown_key(&self) -> u64 {
-        self.untold
+        self.sessions_with_unknown_key
     }
 
     fn add_session_or_code(&mut self, row: &Row, now: Unix) {
@@ -100,7 +97,7 @@ impl KeyUses {
             _ => return,
         };
         if mac_keys.version != row.version {
-            self.untold += 1;
+            self.sessions_with_unknown_key += 1;
             return;
         }
 

@@ -99,7 +99,6 @@ impl FromStr for TokenId {
 /// The string is not a token ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a token ID, which looks like 0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8")]
-#[doc(alias = "BadId")]
 pub struct ParseTokenIdError;
 
 impl serde::Serialize for TokenId {

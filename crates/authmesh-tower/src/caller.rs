@@ -38,7 +38,6 @@ impl<C> Auth<C> {
 
     /// The verdict and how it was reached.
     #[must_use]
-    #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {
         &self.verification
     }
@@ -47,7 +46,6 @@ impl<C> Auth<C> {
     ///
     /// # Errors
     /// [`Rejection::insufficient_scope`] with the missing scopes.
-    #[doc(alias = "demand_scopes")]
     pub fn require_scopes<S: ScopeSet>(&self) -> Result<(), Rejection> {
         if S::all(&|scope| self.has_scope(scope)) {
             return Ok(());
@@ -108,7 +106,6 @@ where
 
     /// Returns the caller from the request's earlier verification, which `scope` holds, and checks that it is still
     /// valid. Reads no headers. On `None`, call [`Auth::find`].
-    #[doc(alias = "known")]
     pub fn from_scope(scope: &RequestScope) -> Option<Result<Self, Rejection>> {
         let result = scope.verification()?;
         Some(result.and_then(|verification| Self::from_verification(scope, verification)))
@@ -125,7 +122,6 @@ where
     ///
     /// # Errors
     /// As [`Auth::find`], and [`Rejection::no_credential`].
-    #[doc(alias = "demand")]
     pub async fn require(head: &RequestHead<'_>, max_age: Option<Duration>) -> Result<Self, Rejection> {
         Self::find(head, max_age).await?.ok_or_else(Rejection::no_credential)
     }

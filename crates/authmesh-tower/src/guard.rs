@@ -122,7 +122,6 @@ impl Guard {
     /// As [`Guard::policy`], for a policy that is already built. Does not check it against other settings. If the
     /// policy has requirements, the token is no longer [optional](Self::optional).
     #[must_use]
-    #[doc(alias = "with_demands")]
     pub fn with_requirements(self, requirements: RouteRequirements) -> Self {
         self.with(|settings| {
             settings.policy_verifier = requirements.verifier(settings.verifier.clone());
@@ -196,7 +195,6 @@ impl Guard {
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
-    #[doc(alias = "share")]
     pub fn cache_fraction(self, share: f64) -> Result<Self, PolicyError> {
         let (_, shadow) = self.rollout_settings();
         let rollout = Rollout::with(Share::new(share)?, shadow);
@@ -315,10 +313,10 @@ impl Guard {
 
         Some(Ok(Admission {
             is_new: true,
-            finish: self
+            response_changes: self
                 .response_changes(Some(retained.verification()))
                 .with_credentials(self, Some(credentials)),
-            answer: Some(retained.verification().clone()),
+            verification: Some(retained.verification().clone()),
             scope: RequestScope::with_admission(self, retained, used_proof),
         }))
     }
@@ -370,7 +368,6 @@ impl Guard {
 
     /// Marks the headers that may contain a token as sensitive, so that `Debug` hides them and HTTP/2 compression does
     /// not index them (RFC 7541 section 7.1.3).
-    #[doc(alias = "hide")]
     pub fn redact_tokens(&self, headers: &mut HeaderMap) {
         // A request has few headers, so scanning them is faster than a hash lookup for each credential header.
         for (name, value) in headers.iter_mut() {
@@ -381,7 +378,6 @@ impl Guard {
     }
 
     /// The request headers that this guard reads. A framework with its own header types needs to convert only these.
-    #[doc(alias = "looks_at")]
     pub fn headers_read(&self) -> impl Iterator<Item = HeaderName> + '_ {
         let trace = ["traceparent", "tracestate"].map(HeaderName::from_static);
         let credentials = self.0.credential_headers.iter().cloned();
@@ -437,10 +433,10 @@ impl Guard {
         Ok(Admission {
             is_new: RequestScope::of(head).is_none(),
             scope: pending.scope,
-            finish: self
+            response_changes: self
                 .response_changes(verification.as_ref())
                 .with_credentials(self, pending.credentials.as_ref()),
-            answer: verification,
+            verification,
         })
     }
 
@@ -526,33 +522,26 @@ pub struct Admission {
     pub scope: RequestScope,
     /// Whether this is the first guard to see the request.
     pub is_new: bool,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub answer: Option<Verification>,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub finish: ResponseChanges,
+    pub(crate) verification: Option<Verification>,
+    pub(crate) response_changes: ResponseChanges,
 }
 
 impl Admission {
     /// The result; `None` if the route is public, or if the token is optional and absent.
     #[must_use]
-    #[doc(alias = "answer")]
     pub const fn verification(&self) -> Option<&Verification> {
-        self.answer.as_ref()
+        self.verification.as_ref()
     }
 
     /// The changes to make to the response.
     #[must_use]
-    #[doc(alias = "finish")]
     pub fn into_response_changes(self) -> ResponseChanges {
-        self.finish
+        self.response_changes
     }
 }
 
 /// The changes to make to the response of an admitted request. Most responses need none.
 #[derive(Debug, Default)]
-#[doc(alias = "Finish")]
 pub struct ResponseChanges {
     /// The result to describe in diagnostic headers, if they are on.
     explain_answer: Option<Box<Verification>>,
@@ -564,10 +553,6 @@ pub struct ResponseChanges {
     websocket_token: Option<Box<HeaderValue>>,
     vary: Option<Arc<String>>,
 }
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Finish = ResponseChanges;
 
 impl ResponseChanges {
     /// Adds the changes that depend on where the guard looks for a token, and where it has found one.
@@ -586,7 +571,6 @@ impl ResponseChanges {
 
     /// Whether the response needs no changes.
     #[must_use]
-    #[doc(alias = "is_nothing")]
     pub const fn is_empty(&self) -> bool {
         self.explain_answer.is_none()
             && !self.is_in_query

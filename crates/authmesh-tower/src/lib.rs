@@ -49,7 +49,6 @@ mod claims;
 mod credentials;
 pub mod explain;
 pub mod ext;
-mod former_names;
 pub mod guard;
 pub mod head;
 pub mod identity;

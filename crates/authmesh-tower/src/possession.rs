@@ -42,7 +42,6 @@ pub struct CertificateThumbprint(pub [u8; 32]);
 impl CertificateThumbprint {
     /// The thumbprint of a DER-encoded certificate. Pass the leaf certificate, the first one in the client's chain.
     #[must_use]
-    #[doc(alias = "of_der")]
     pub fn from_der(der: &[u8]) -> Self {
         Self(certificate_sha256(der))
     }

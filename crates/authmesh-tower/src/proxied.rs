@@ -30,35 +30,24 @@ pub trait ClientRequest: Sync {
 
 /// The decision to admit a client's request.
 #[derive(Debug)]
-#[doc(alias = "Admitted")]
 pub struct ProxyAdmission {
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub answer: Verification,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub finish: ResponseChanges,
+    pub(crate) verification: Verification,
+    pub(crate) response_changes: ResponseChanges,
 }
 
 impl ProxyAdmission {
     /// The result of verifying the token, from the last guard.
     #[must_use]
-    #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {
-        &self.answer
+        &self.verification
     }
 
     /// The headers to add to the client's response.
     #[must_use]
-    #[doc(alias = "finish")]
     pub fn into_response_changes(self) -> ResponseChanges {
-        self.finish
+        self.response_changes
     }
 }
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Admitted = ProxyAdmission;
 
 /// Decides from the L1 cache, without waiting. The request must pass all `guards`, which must look for the token
 /// in the same places. `None` means that waiting is necessary: call [`admit`].
@@ -180,8 +169,8 @@ impl<'g> GuardResults<'g> {
     fn into_admission(self) -> Result<ProxyAdmission, Rejection> {
         let (guard, verification) = self.last.ok_or_else(Rejection::no_credential)?;
         Ok(ProxyAdmission {
-            finish: guard.response_changes(Some(&verification)),
-            answer: verification,
+            response_changes: guard.response_changes(Some(&verification)),
+            verification,
         })
     }
 }

@@ -70,9 +70,7 @@ struct ParsedClaims {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RequestStats {
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub asked: u32,
+    pub(crate) lookups: u32,
     /// How many of those calls used the verifier. The others reused an earlier result of the request.
     pub verified: u32,
 }
@@ -80,9 +78,8 @@ pub struct RequestStats {
 impl RequestStats {
     /// How often layers and extractors needed the caller.
     #[must_use]
-    #[doc(alias = "asked")]
     pub const fn lookups(&self) -> u32 {
-        self.asked
+        self.lookups
     }
 }
 
@@ -127,7 +124,6 @@ impl RequestScope {
     ///
     /// # Errors
     /// [`Rejection::not_protected`] if no guard has seen the request. Also logs an error.
-    #[doc(alias = "demanded")]
     pub fn require(head: &RequestHead<'_>) -> Result<Self, Rejection> {
         if let Some(scope) = Self::of(head) {
             return Ok(scope.clone());
@@ -143,7 +139,7 @@ impl RequestScope {
     #[must_use]
     pub fn stats(&self) -> RequestStats {
         RequestStats {
-            asked: self.0.lookups.load(Ordering::Relaxed),
+            lookups: self.0.lookups.load(Ordering::Relaxed),
             verified: self.0.verifications.load(Ordering::Relaxed),
         }
     }
@@ -153,7 +149,6 @@ impl RequestScope {
     ///
     /// # Errors
     /// If the token is no longer valid.
-    #[doc(alias = "answer")]
     pub fn verification(&self) -> Option<Result<Verification, Rejection>> {
         let result = self.check_again()?;
         self.0.lookups.fetch_add(1, Ordering::Relaxed);
@@ -295,7 +290,6 @@ impl RequestScope {
 
     /// The guard that admitted the request last. It builds the responses for rejections.
     #[must_use]
-    #[doc(alias = "innermost")]
     pub fn innermost_guard(&self) -> Option<Guard> {
         self.0.state.lock().innermost().cloned()
     }

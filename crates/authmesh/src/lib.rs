@@ -100,18 +100,8 @@ mod off; // Placeholders for the methods of disabled features, so that the compi
 
 pub use environment::WithEnvironment;
 
-// Every export is a promise, so this file lists them and has no globs. `cargo xtask api` checks that it shows every
-// documented item of the other crates.
+// Every export is a promise, so this file lists them and has no globs.
 
-/// Former names and helpers. Hidden, but stable.
-#[doc(hidden)]
-pub use authmesh_core::{
-    API_KEYS_SUFFIX, Answer, BadMarkId, CacheTerms, Checked, Cleaned, Doubt, Durations, Ended, Explained,
-    ExplainedMark, Follower, FollowerCall, FollowerConfig, FollowerRules, Kept, Load, MarkId, MarkInfo, MarkPage,
-    MarkQuery, Observation, Outage, PROBLEM_KINDS, ProblemKind, ProblemLine, Refusal, Report, RetainedVerification,
-    Revocation, RevocationOrder, RolloutCounters, RolloutResult, TokenWatch, Topic, VouchedBy, WriteRules, Written,
-    claim_text, client_address, problem_kinds, proto, replace_file, setup, sign_out, text, without_tokens,
-};
 #[doc(inline)]
 pub use authmesh_core::{
     AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
@@ -154,9 +144,6 @@ pub mod actix {
 pub mod gossip {
     #[doc(inline)]
     pub use authmesh_gossip::{ConfigError, GossipConfig, PacketFilter, SwimGossip, WithSwim};
-    /// Former names and helpers. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_gossip::{SeedError, Sieve};
 }
 
 /// Identity providers: discovery, JWKS, opaque tokens, presets.
@@ -170,9 +157,6 @@ pub mod oidc {
         Introspection, PrivateKeyJwt, SignOut, SignOutOutcome, SignedResponses, SigningKey, UserInfo, WithOidc,
         presets,
     };
-    /// Former names and helpers. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_oidc::{FailureCause, SignedAnswers, SignedOut};
 }
 
 /// Clustering through Redis: revocation log, pub/sub and the L2 cache.
@@ -199,9 +183,6 @@ pub mod testkit {
         IssuerBuilder, JwksEndpoint, MeshBuilder, Op, OpaqueTokens, Port, Reply, SignOutStep, TestClock, TestIssuer,
         TestMesh, TestNode, TokenBuilder, eventually, fast_log_reader, forge, key_ring, with_deadline,
     };
-    /// Former names and helpers. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_testkit::{Heard, Mint, Published, When, quick, soon};
 }
 
 /// API keys, single-use links, sessions and signing keys in PostgreSQL or SQLite.
@@ -209,13 +190,6 @@ pub mod testkit {
 /// Overview: [`authmesh_tokens`].
 #[cfg(feature = "tokens")]
 pub mod tokens {
-    /// Former names and helpers. Hidden, but stable.
-    #[doc(hidden)]
-    pub use authmesh_tokens::{
-        Access, BadId, Consumption, Done, Elsewhere, Ended, EndedEarlier, ImportOutcome, Imported, Issued,
-        MAX_PREFIX_BYTES, New, PostgresUrl, RemoteRecords, Restored, Revoked, Rotated, SERVICE_SCOPE_PREFIX,
-        ScanReport, Signature, Unused, is_valid_prefix,
-    };
     #[doc(inline)]
     pub use authmesh_tokens::{
         Audiences, Claims, Connection, EarlierRevocation, Error, ImportedKey, IssuedToken, KeyUse, KeyUses,

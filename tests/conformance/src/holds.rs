@@ -40,7 +40,7 @@ async fn is_on_hold(peer: &Peer, name: EntryName) -> bool {
 
 async fn holds_need_a_log(env: TestEnv) {
     let name = entry_name(channel(20), 1);
-    assert_eq!(hold(&env.a, name, nonce()).await, HoldOutcome::NO_LOG);
+    assert_eq!(hold(&env.a, name, nonce()).await, HoldOutcome::NoLog);
     unhold(&env.a, name, nonce()).await;
     assert_eq!(env.a.value(name).await, None);
 }
@@ -184,7 +184,7 @@ async fn number_of_holders_is_limited(env: TestEnv) {
     for _ in 1..MAX_HOLDERS {
         assert_eq!(hold(&env.a, name, nonce()).await, HoldOutcome::Taken);
     }
-    assert_eq!(hold(&env.b, name, nonce()).await, HoldOutcome::TOO_MANY_WRITERS);
+    assert_eq!(hold(&env.b, name, nonce()).await, HoldOutcome::TooManyWriters);
     assert_eq!(hold(&env.b, name, first).await, HoldOutcome::Renewed);
     assert!(is_on_hold(&env.b, name).await);
 }

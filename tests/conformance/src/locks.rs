@@ -43,7 +43,7 @@ async fn release(peer: &Peer, name: EntryName, nonce: Nonce) {
 
 async fn locks_need_a_log(env: TestEnv) {
     let name = entry_name(channel(0), 1);
-    assert_eq!(env.a.request_lock(name, nonce(), LONG_TTL).await, LeaseOutcome::NO_LOG);
+    assert_eq!(env.a.request_lock(name, nonce(), LONG_TTL).await, LeaseOutcome::NoLog);
     assert_eq!(env.b.value(name).await, None);
     env.a.create_log(channel(0)).await;
     env.b.take_lock(name).await;

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use authmesh_chaos::database::STALE_LIFETIME;
-use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind, WriteOutcome};
+use authmesh_core::{AuthMesh, Cache, Namespace, WhenBlind};
 use authmesh_test_support::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
@@ -74,14 +74,10 @@ async fn change(State(records): State<Records>, Path(record): Path<String>) -> R
         let record = record.clone();
         move || async move { records.query(Method::POST, &record).await }
     };
-    match records.versions.write([&record], write).await {
-        Ok(WriteOutcome {
-            answer: Ok(version),
-            committed,
-            ..
-        }) => Ok(Json(json!({ "version": version, "committed": committed }))),
-        _ => Err(StatusCode::SERVICE_UNAVAILABLE),
-    }
+    let outcome = records.versions.write([&record], write).await;
+    let outcome = outcome.map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+    let version = outcome.result().as_ref().map_err(|_| StatusCode::SERVICE_UNAVAILABLE)?;
+    Ok(Json(json!({ "version": version, "committed": outcome.committed })))
 }
 
 async fn invalidate(State(records): State<Records>, Path(record): Path<String>) -> StatusCode {

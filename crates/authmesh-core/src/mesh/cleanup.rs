@@ -19,7 +19,6 @@ const CLEAR_POLL_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "Cleaned")]
 pub struct CleanupCounts {
     /// Number of verdicts (cached results of token checks) that were removed.
     pub verdicts: usize,

@@ -18,7 +18,6 @@ use crate::verify::policy::Rules;
 /// `Debug` shows the key and the times, but no claims about the holder.
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
-#[doc(alias = "Offline")]
 pub struct VerifiedClaims {
     /// `iss` (RFC 7519 section 4.1.1). `None` only if no issuer was required.
     pub issuer: Option<String>,
@@ -45,10 +44,6 @@ pub struct VerifiedClaims {
     /// `kid` of the signing key.
     pub kid: Option<Arc<str>>,
 }
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Offline = VerifiedClaims;
 
 /// Verifies a token as a node with these keys would at the time `now`. Does not check revocations, the size of the
 /// token, or the proof for a bound token.

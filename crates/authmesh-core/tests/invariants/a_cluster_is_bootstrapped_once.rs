@@ -100,7 +100,7 @@ async fn a_node_at_an_empty_redis_waits_for_a_member() {
             matches!(answer, Err(VerifyError::Blind { blind_for: None })),
             "{answer:?}"
         );
-        let trouble = alone.health().trouble.unwrap();
+        let trouble = alone.health().current_error().unwrap().to_owned();
         assert!(!alone.is_ready(), "{trouble}");
         assert!(trouble.contains("no data for this cluster"), "{trouble}");
     }

@@ -214,7 +214,7 @@ async fn a_write_invalidates_its_keys_and_releases_them() {
         7
     };
     let written = users.write([KEY], write).await.unwrap();
-    assert_eq!((written.answer, written.held, written.committed), (7, true, true));
+    assert_eq!((*written.result(), written.held, written.committed), (7, true, true));
     scene.nothing_old_is_left("after the write").await;
     // The clock stands still, so the hold was released and has not expired. New values are cached again.
     scene.source.set("changed behind the cache");
@@ -232,7 +232,7 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
         source.set("first");
         Err::<(), _>("the connection broke")
     });
-    assert!(failing.await.unwrap().answer.is_err());
+    assert!(failing.await.unwrap().result().is_err());
     scene.nothing_old_is_left("after an error").await;
 
     let source = scene.source.clone();

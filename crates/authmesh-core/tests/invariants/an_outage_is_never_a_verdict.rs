@@ -54,7 +54,7 @@ async fn missing_keys_at_startup_are_no_verdict() {
         }
         clock.advance(Duration::from_millis(400));
     }
-    assert!(mesh.stats().counts.could_not_ask >= 6);
+    assert!(mesh.stats().counts.upstream_unavailable() >= 6);
     assert_eq!(mesh.stats().counts.refused, 0);
 
     issuer.recover();

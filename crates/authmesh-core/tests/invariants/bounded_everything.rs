@@ -257,7 +257,7 @@ async fn a_verdict_invalidation_beyond_its_limit_invalidates_its_channel() {
     }
     // Accepted and applied here, but not confirmed.
     assert_eq!(a.verifier().invalidate(&token).await, Ok(false));
-    assert_eq!(a.stats().counts.soiled, 1);
+    assert_eq!(a.stats().counts.commit_queue_overflows(), 1);
     assert_eq!(a.stats().outbox, 8192);
     eventually("the verdict is evicted", || async {
         outcome(&b, &token).await != "hit"

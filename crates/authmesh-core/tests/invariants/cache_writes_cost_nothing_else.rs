@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use authmesh_core::proto::gossip::GossipConfig;
 use authmesh_core::proto::ident::{CHANNELS, ChannelId};
-use authmesh_core::proto::statement::KINDS;
 use authmesh_core::{AuthMesh, Builder, CacheValue, CommitState, Subject, UpstreamRules};
-use authmesh_testkit::{Call, Op, Reply};
+use authmesh_testkit::{Call, Op};
 
 use crate::support::{
     SPACE, Site, TestIssuer, Testbed, Wire, all_accepted, cache, entry, faulty_wire, is_revoked, join, load, pass,
@@ -242,7 +241,7 @@ async fn an_emptied_redis_costs_a_busy_cluster_one_epoch_and_no_provider_respons
     let (testbed, provider, [a, b]) = warm_pair(GossipConfig::default().ring_cap).await;
     remove_unused_keys(&a.mesh, REMEMBERED_INVALIDATIONS + 500).await;
     until_drained(&a.mesh).await;
-    let adoptions_before = a.mesh.stats().counts.adoptions;
+    let adoptions_before = a.mesh.stats().counts.epoch_changes();
 
     // Gossip tells `b` of the loss before Redis does.
     let outage = b.wire.faults().cut();
@@ -251,7 +250,10 @@ async fn an_emptied_redis_costs_a_busy_cluster_one_epoch_and_no_provider_respons
     outage.lift();
     pass(2 * SETTLED_WITHIN).await;
 
-    assert_eq!(a.mesh.stats().counts.adoptions - adoptions_before, CHANNELS as u64);
+    assert_eq!(
+        a.mesh.stats().counts.epoch_changes() - adoptions_before,
+        CHANNELS as u64
+    );
     assert_eq!(provider.calls_from(&a.mesh).await, 0);
     assert_eq!(provider.calls_from(&b.mesh).await, 0);
 }
@@ -269,7 +271,7 @@ async fn a_node_that_joins_a_busy_cluster_after_an_emptied_redis_flushes_nothing
         provider.add_to(builder).gossip_config(with_buffer(ring_cap))
     });
     let c = c.await;
-    let unpositioned = || c.mesh.stats().gossip.unwrap().unpositioned;
+    let unpositioned = || c.mesh.stats().gossip.unwrap().invalidations_ahead_of_log();
     until("c has synced", || c.is_coherent()).await;
     c.wire.faults().clear();
     remove_unused_keys(&a.mesh, ring_cap / 2).await;
@@ -285,7 +287,10 @@ async fn drop_an_invalidation(site: &Site) -> ChannelId {
     for _ in 0..2 {
         cache(&site.mesh).remove("changed").await.unwrap();
     }
-    until("the channel is flagged", || site.mesh.stats().counts.soiled > 0).await;
+    until("the channel is flagged", || {
+        site.mesh.stats().counts.commit_queue_overflows() > 0
+    })
+    .await;
     commits.lift();
     entry(SPACE, "changed").slot().channel
 }

@@ -78,7 +78,7 @@ async fn a_node_that_is_cut_off_is_blind_after_its_lease() {
     }
     let seen = a.sees("c").await.unwrap();
     assert!(seen.in_view);
-    assert_eq!(seen.found, Some(false));
+    assert_eq!(seen.reachable_by_gossip(), Some(false));
     assert!(seen.evidence_age_ms.unwrap() >= 3000);
 
     c.wire.faults().clear();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::memory::Cluster;
-use authmesh_core::{Builder, Claim, CommitState, Confirm, Confirmer, Receipt, RevokeError, Subject};
+use authmesh_core::{Builder, Claim, CommitState, Confirm, Confirmer, Receipt, Subject};
 use tokio::time::Instant;
 
 use crate::support::{Site, TestIssuer, Testbed, Wire, builder, eventually, faulty_wire, node_through, pass, until};
@@ -113,7 +113,7 @@ async fn an_unregistered_node_cannot_confirm_by_redis_alone() {
     b.wire.faults().clear();
     testbed.reconnect(&a, &b);
     until("the others vouch for it again", || {
-        a.mesh.health().gossip.unwrap().vouched
+        a.mesh.health().gossip.unwrap().is_known_to_all_members()
     })
     .await;
     assert_eq!(state().await, CommitState::Committed);

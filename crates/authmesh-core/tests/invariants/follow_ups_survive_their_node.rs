@@ -38,7 +38,7 @@ async fn another_node_repeats_the_revocation_with_its_exception() {
     until_revoked(&b, &refreshed).await;
     accepted(&b, &kept).await;
     for revocations in [
-        b.revocations(RevocationQuery::default()).marks,
+        b.revocations(RevocationQuery::default()).revocations().to_vec(),
         b.newest_revocations(10),
     ] {
         let reasons: Vec<_> = revocations.iter().map(|revocation| &*revocation.why).collect();

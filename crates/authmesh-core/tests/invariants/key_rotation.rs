@@ -51,7 +51,7 @@ async fn a_rotation_in_steps_blinds_no_node() {
     for mesh in [&a, &b] {
         until_coherent(mesh, &bystander).await;
         // Every statement could be opened when it came.
-        assert_eq!(mesh.stats().counts.unopened, 0, "{}", mesh.stats().node);
+        assert_eq!(mesh.stats().counts.decryption_failures(), 0, "{}", mesh.stats().node);
     }
 }
 
@@ -64,7 +64,7 @@ async fn a_node_is_blind_until_it_has_the_new_key() {
     a.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
     a.revoke(Subject::new(issuer.url(), "alice")).await.unwrap();
     until("b knows that it has missed something", || !b.health().coherent).await;
-    assert!(b.stats().counts.unopened > 0);
+    assert!(b.stats().counts.decryption_failures() > 0);
 
     b.set_key_ring(&ring_of(&[OLD, NEW])).unwrap();
     until_revoked(&b, &alice).await;
@@ -196,7 +196,7 @@ async fn expired_revocations_need_no_key() {
     let b = start_with_keys("b", &[NEW], &cluster, &issuer).await;
     until_coherent(&b, &issuer.token("bystander")).await;
     assert!(is_needed(&cluster, OLD).await, "they are still there");
-    assert_eq!(b.health().trouble, None);
+    assert_eq!(b.health().current_error(), None);
 }
 
 /// No node holds the revocations any more, and the key is gone.
@@ -208,7 +208,9 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
     let b = start_with_keys("b", &[NEW], &cluster, &issuer).await;
     let missing = ring_of(&[OLD]).key_ids().next().unwrap().to_string();
     until("b says which key is missing", || {
-        b.health().trouble.is_some_and(|trouble| trouble.contains(&missing))
+        b.health()
+            .current_error()
+            .is_some_and(|trouble| trouble.contains(&missing))
     })
     .await;
     assert!(!b.health().coherent);
@@ -216,7 +218,7 @@ async fn a_node_that_lacks_a_key_says_so_until_it_is_back() {
 
     b.set_key_ring(&ring_of(&[NEW, OLD])).unwrap();
     assert_knows_all(&b, &revoked, &issuer.token("bystander")).await;
-    assert_eq!(b.health().trouble, None);
+    assert_eq!(b.health().current_error(), None);
     eventually("the key can leave", || async { !is_needed(&cluster, OLD).await }).await;
 }
 

@@ -84,7 +84,7 @@ async fn repaired(notifications: Notifications) {
         Notifications::None | Notifications::Half | Notifications::Swapped
     ) {
         let what = format!("{notifications:?} is counted");
-        eventually(&what, || async { b.stats().counts.suspects > 0 }).await;
+        eventually(&what, || async { b.stats().counts.suspected_log_gaps() > 0 }).await;
     }
 }
 
@@ -110,7 +110,7 @@ async fn counted_repairs(inject: impl FnOnce(&Faults)) -> u64 {
     let a = node("a", &testbed.cluster, &testbed.issuer).await;
     let b = node_through("b", &wire, &testbed.issuer).await;
     pass(Duration::from_secs(2)).await;
-    let before = b.stats().counts.suspects;
+    let before = b.stats().counts.suspected_log_gaps();
 
     inject(wire.faults());
     for _ in 0..10 {
@@ -119,7 +119,7 @@ async fn counted_repairs(inject: impl FnOnce(&Faults)) -> u64 {
         }
         pass(Duration::from_secs(2)).await;
     }
-    b.stats().counts.suspects - before
+    b.stats().counts.suspected_log_gaps() - before
 }
 
 /// The responses to commits and to reads of the heads overtake these notifications.
@@ -156,7 +156,7 @@ async fn a_failover_restores_no_invalidated_value() {
             assert_eq!(cache(mesh).get("key").await, None, "the dropped value is back");
         }
         let counts = [a.stats().counts, b.stats().counts];
-        counts.iter().all(|counts| counts.adoptions > 0) && counts.iter().any(|counts| counts.lost_writes > 0)
+        counts.iter().all(|counts| counts.epoch_changes() > 0) && counts.iter().any(|counts| counts.lost_writes > 0)
     })
     .await;
 
@@ -184,7 +184,7 @@ async fn a_read_during_an_adoption_returns_no_value_that_its_node_invalidated() 
 
     let _behind = wire.faults().on([Op::Heads, Op::Bell]).hang();
     cluster.lose_newest(entry(SPACE, "key").slot().channel, 1);
-    until("b adopts a new epoch", || b.stats().counts.adoptions > 0).await;
+    until("b adopts a new epoch", || b.stats().counts.epoch_changes() > 0).await;
     load(&b, "key", "old").await;
     until_cached(&node("c", &cluster, &issuer).await, "key").await;
 
@@ -209,7 +209,7 @@ async fn a_lost_invalidation_is_found_though_the_log_has_grown() {
         for mesh in [&a, &b] {
             assert_eq!(cache(mesh).get("key").await, None, "the dropped value is back");
         }
-        a.stats().counts.adoptions > 0 && b.stats().counts.adoptions > 0
+        a.stats().counts.epoch_changes() > 0 && b.stats().counts.epoch_changes() > 0
     })
     .await;
     let committed = with_deadline("the statement that was made meanwhile is committed", removed);

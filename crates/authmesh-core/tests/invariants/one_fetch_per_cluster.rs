@@ -248,7 +248,7 @@ async fn a_generation_stays_announced_while_its_keys_are_in_use() {
     };
     for hour in 1..=4 {
         pass(Duration::from_secs(3_600)).await;
-        let revocations = mesh.revocations(announced).marks;
+        let revocations = mesh.revocations(announced).revocations().to_vec();
         // A set is refreshed every minute, and trusted for ten.
         let last = testbed.issuer.now() + 500;
         let lasts = revocations
@@ -348,5 +348,5 @@ async fn unknown_kids_that_exhaust_the_rate_limit_are_no_failing_refresh() {
         assert!(health.problems.is_empty(), "{:?}", health.problems);
         assert_eq!(health.issuers[0].last_error(), None);
     }
-    assert!(meshes.iter().any(|mesh| mesh.stats().counts.key_trips_refused > 0));
+    assert!(meshes.iter().any(|mesh| mesh.stats().counts.key_fetches_skipped() > 0));
 }

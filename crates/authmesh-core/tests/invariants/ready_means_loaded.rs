@@ -106,7 +106,7 @@ impl SnapshotNodes {
             assert!(!mesh.health().coherent);
             pass(Duration::from_secs(1)).await;
         }
-        let trouble = mesh.health().trouble.unwrap_or_default();
+        let trouble = mesh.health().current_error().unwrap_or_default().to_owned();
         assert!(trouble.contains(cause), "{trouble}");
     }
 
@@ -114,7 +114,7 @@ impl SnapshotNodes {
         until("the node is coherent", || mesh.health().coherent).await;
         assert!(mesh.is_ready());
         assert!(is_revoked(mesh, &self.token).await);
-        assert_eq!(mesh.health().trouble, None);
+        assert_eq!(mesh.health().current_error(), None);
     }
 }
 
@@ -368,7 +368,7 @@ async fn the_wait_ends_when_the_revocations_have_expired() {
     assert!(nodes.iter().all(|node| !node.is_ready()));
     for node in nodes {
         until("the node is ready", || node.is_ready()).await;
-        assert!(!node.health().trouble.unwrap_or_default().contains(STATE_FILE));
+        assert!(!node.health().current_error().unwrap_or_default().contains(STATE_FILE));
     }
 }
 
@@ -381,7 +381,7 @@ async fn a_clock_that_is_ahead_of_redis_does_not_end_the_wait() {
         .clock(Arc::new(TestClock::at(summary.until + 60)));
     let waiter = join(waiter, &setup.testbed.cluster).await;
     pass(Duration::from_secs(OUTAGE_SECONDS)).await;
-    assert!(waiter.health().trouble.unwrap().contains(STATE_FILE));
+    assert!(waiter.health().current_error().unwrap().contains(STATE_FILE));
 }
 
 /// No token that was revoked before the node's start is still valid by then.
@@ -395,7 +395,7 @@ async fn a_node_without_samples_accepts_a_younger_cluster_after_the_token_lifeti
         clock.advance(Duration::from_secs(1));
         waiter
             .health()
-            .trouble
+            .current_error()
             .is_some_and(|cause| cause.contains(LACKS_REVOCATIONS))
     })
     .await;

@@ -32,9 +32,9 @@ async fn raw(cluster: &Cluster, name: EntryName) -> Vec<u8> {
 async fn assert_miss(cluster: &Cluster, issuer: &TestIssuer, key: &str, bytes: Vec<u8>, counted: bool) {
     cluster.tamper(entry(SPACE, key), bytes);
     let reader = node("reader", cluster, issuer).await;
-    let before = reader.stats().counts.unopened;
+    let before = reader.stats().counts.decryption_failures();
     assert_eq!(cache(&reader).get(key).await, None);
-    assert_eq!(reader.stats().counts.unopened - before, u64::from(counted));
+    assert_eq!(reader.stats().counts.decryption_failures() - before, u64::from(counted));
     assert_eq!(load(&reader, key, "truth").await, "truth");
     reader.shutdown().await;
 }
@@ -92,7 +92,7 @@ async fn a_replayed_value_of_an_earlier_epoch_is_a_miss() {
     let old = raw(&cluster, entry(SPACE, "key")).await;
     cache(&a).remove("key").await.unwrap();
     cluster.wipe();
-    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
+    until("a follows the new log", || a.stats().counts.epoch_changes() >= 64).await;
     assert_miss(&cluster, &issuer, "key", old, false).await;
 }
 
@@ -123,7 +123,7 @@ async fn a_node_with_another_key_ring_reads_nothing() {
         if naming == [1; 32] {
             eventually("the value was read and did not open", || async {
                 cache(&foreign).get("key").await;
-                foreign.stats().counts.unopened > 0
+                foreign.stats().counts.decryption_failures() > 0
             })
             .await;
         }
@@ -132,7 +132,7 @@ async fn a_node_with_another_key_ring_reads_nothing() {
         let members = foreign.members().await.unwrap();
         let is_unread = |member: &Member| member.node == "(unreadable record)" && member.version.is_empty();
         assert!(
-            members.iter().all(|member| member.this || is_unread(member)),
+            members.iter().all(|member| member.is_this_node() || is_unread(member)),
             "{members:?}"
         );
         assert_eq!(*cache(&a).get("key").await.unwrap(), "value");
@@ -172,7 +172,7 @@ async fn a_forged_statement_costs_only_its_channel() {
         let head = async || cluster.heads().await.unwrap().heads[channel.index()].unwrap();
         let before = head().await;
         // Either node may see it first.
-        let counted = || a.stats().counts.unopened + b.stats().counts.unopened;
+        let counted = || a.stats().counts.decryption_failures() + b.stats().counts.decryption_failures();
         let counted_before = counted();
         match n % 2 {
             0 => cluster.forge(channel, forged),
@@ -220,7 +220,7 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     clock.advance(Duration::from_secs(1));
     cache(&b).remove("key").await.unwrap();
     until("a has recovered from the drop", || {
-        a.stats().counts.adoptions > 0 && a.health().coherent
+        a.stats().counts.epoch_changes() > 0 && a.health().coherent
     })
     .await;
     let past_lease = async || {
@@ -233,7 +233,10 @@ async fn a_revocation_under_an_unknown_key_ends_the_lease() {
     deny.verify(&alice).await.unwrap();
 
     b.revoke(Subject::new(issuer.url(), "bob")).await.unwrap();
-    until("a has seen the revocation", || a.stats().counts.unopened > 1).await;
+    until("a has seen the revocation", || {
+        a.stats().counts.decryption_failures() > 1
+    })
+    .await;
     // The heads are still read, but that does not renew the lease.
     past_lease().await;
     let blind = deny.verify(&alice).await;

@@ -23,7 +23,7 @@ fn list(mesh: &AuthMesh, query: RevocationQuery) -> Vec<RevocationInfo> {
     let mut all = Vec::new();
     loop {
         let page = mesh.revocations(query);
-        all.extend(page.marks);
+        all.extend_from_slice(page.revocations());
         match page.next {
             Some(next) => query.after = Some(next),
             None => return all,
@@ -132,7 +132,7 @@ async fn a_batch_of_a_thousand_is_listed_page_by_page() {
         let kind = Some(kind);
         assert_eq!(list(&mesh, RevocationQuery { kind, ..all() }).len(), count, "{kind:?}");
     }
-    assert_eq!(mesh.revocations(all()).marks.len(), 100);
+    assert_eq!(mesh.revocations(all()).revocations().len(), 100);
 }
 
 #[tokio::test]

@@ -76,7 +76,7 @@ async fn tokens_from_before_a_raised_limit_keep_the_former_one() {
         ..RevocationQuery::default()
     };
     assert_eq!(
-        again.revocations(key_sets).marks,
+        again.revocations(key_sets).revocations(),
         [],
         "what nodes tell each other is no one's revocation"
     );

@@ -113,7 +113,7 @@ async fn revocations_are_restored_into_a_log_of_another_node() {
     // The commits that restore the revocations fail for a while, and are tried again.
     let refused = wire.faults().on(Op::Commit).fail();
     cut.lift();
-    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
+    until("a follows the new log", || a.stats().counts.epoch_changes() >= 64).await;
     // No commit can have succeeded yet.
     assert!(!is_revoked(&early, &tokens[0]).await);
     refused.lift();
@@ -135,7 +135,7 @@ async fn restored_revocations_take_no_counter() {
     let _early = node("early", &cluster, &issuer).await;
     let refused = wire.faults().on(Op::Commit).fail();
     cut.lift();
-    until("a follows the new log", || a.stats().counts.adoptions >= 64).await;
+    until("a follows the new log", || a.stats().counts.epoch_changes() >= 64).await;
     refused.lift();
     eventually("every revocation is back", || async {
         let restated = counters(&cluster).await;

@@ -65,7 +65,7 @@ fn key_ring(keys: &[u8]) -> KeyRing {
 
 /// How many revocations a node has, and how many files and statements it could not open.
 fn revocations_and_unopened(mesh: &AuthMesh) -> (usize, u64) {
-    (mesh.stats().revocations(), mesh.stats().counts.unopened)
+    (mesh.stats().revocations(), mesh.stats().counts.decryption_failures())
 }
 
 /// Writes a file with the revocations of some users, and returns their tokens.

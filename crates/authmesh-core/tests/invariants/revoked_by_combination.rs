@@ -203,7 +203,7 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
         .await
         .unwrap();
     b.mesh.revoke(shop().only(alice())).await.unwrap();
-    let revocations = b.mesh.revocations(RevocationQuery::default()).marks;
+    let revocations = b.mesh.revocations(RevocationQuery::default()).revocations().to_vec();
     assert_eq!(revocations.len(), 1);
     assert_eq!(
         (revocations[0].kind, revocations[0].only_kind),

@@ -12,7 +12,7 @@ const KEY: &str = "alice";
 
 /// How many statements a node has that the log lacks.
 fn unpositioned(site: &Site) -> usize {
-    site.mesh.stats().gossip.unwrap().unpositioned
+    site.mesh.stats().gossip.unwrap().invalidations_ahead_of_log()
 }
 
 /// The gossip copy of an invalidation arrives while Redis still has the old value.

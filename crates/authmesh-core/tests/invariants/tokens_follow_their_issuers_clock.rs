@@ -77,7 +77,7 @@ async fn assert_follows(mesh: &AuthMesh, issuer: &TestIssuer) {
 fn assert_problem(mesh: &AuthMesh, part: &str) {
     let health = mesh.health();
     assert_eq!(health.status, Status::Degraded);
-    assert!(health.trouble.as_ref().unwrap().contains(part), "{health:?}");
+    assert!(health.current_error().unwrap().contains(part), "{health:?}");
 }
 
 #[tokio::test(start_paused = true)]

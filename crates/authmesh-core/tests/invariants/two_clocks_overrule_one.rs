@@ -77,7 +77,7 @@ async fn a_clock_that_jumps_locks_no_one_out_and_spares_no_token() {
 
         let health = b.mesh.health();
         assert_eq!((health.status, health.ready), (Status::Degraded, true));
-        assert!(health.trouble.unwrap().contains("judges tokens by that clock"));
+        assert!(health.current_error().unwrap().contains("judges tokens by that clock"));
         assert!(b.mesh.stats().clock_ahead_seconds.unwrap().abs_diff(error) <= 1);
         set(&clock, &testbed, 0);
         assert_eq!(b.mesh.health().status, Status::Ok);

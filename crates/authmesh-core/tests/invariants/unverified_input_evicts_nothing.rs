@@ -65,5 +65,5 @@ async fn a_flood_of_bad_tokens_changes_nothing() {
     assert!((1..=budget).contains(&caused), "{caused} fetches");
     assert_all_hit(&mesh, &good).await;
     let stats = mesh.stats();
-    assert_eq!((stats.marks, stats.outbox, stats.verdicts), (0, 0, GOOD as u64));
+    assert_eq!((stats.revocations(), stats.outbox, stats.verdicts), (0, 0, GOOD as u64));
 }

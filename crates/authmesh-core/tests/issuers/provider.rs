@@ -124,7 +124,7 @@ impl KeySource for Source {
             match tenant {
                 Some(tenant) => tenant.source().fetch(request).await,
                 None => Err(UpstreamError::new(
-                    UpstreamFault::INVALID_RESPONSE,
+                    UpstreamFault::InvalidResponse,
                     "status 404: no such tenant",
                 )),
             }

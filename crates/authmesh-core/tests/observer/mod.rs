@@ -211,7 +211,7 @@ async fn a_revocation_that_a_member_lacks_is_found() {
     let testbed = Testbed::new();
     let (honest, deceived) = with_tampering(&testbed, Tampering::HideAll).await;
     let report = observe(&deceived).await;
-    let first = only_finding(&report, Inconsistency::PEER_REVOCATIONS);
+    let first = only_finding(&report, Inconsistency::PeerRevocations);
     assert_eq!(first.peer.as_deref(), Some("honest"));
     assert!(first.what.contains("a member lacks"), "{first:?}");
     // The report names the scope.
@@ -233,7 +233,7 @@ async fn a_revocation_that_only_a_member_holds_is_found() {
     };
     let (_honest, deceived) = with_tampering(&testbed, Tampering::Add(element)).await;
     let report = observe(&deceived).await;
-    let first = only_finding(&report, Inconsistency::PEER_REVOCATIONS);
+    let first = only_finding(&report, Inconsistency::PeerRevocations);
     assert!(first.what.contains("this node lacks"), "{first:?}");
 
     let past = Element {

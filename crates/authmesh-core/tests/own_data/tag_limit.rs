@@ -4,7 +4,6 @@ use authmesh_core::{CommitState, Subject};
 
 use super::pair::{Transport, pair_with};
 use super::*;
-use crate::support::{Testbed, cache};
 
 const LIMIT: usize = 10;
 

@@ -88,7 +88,7 @@ impl TokenSource for Provider {
                 Condition::Hangs => std::future::pending().await,
                 Condition::Down => return Err(UpstreamError::new(UpstreamFault::Unreachable, "it is down")),
                 Condition::Limits => {
-                    let mut error = UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "429");
+                    let mut error = UpstreamError::new(UpstreamFault::InvalidResponse, "429");
                     error.retry_after = Some(SECOND);
                     return Err(error);
                 }

@@ -35,7 +35,7 @@ async fn a_flood_is_bounded_in_calls_and_waiting_callers() {
         }
     }
     assert_eq!((asked, refused), (64 + 256, 1000 - 64 - 256));
-    assert_eq!(mesh.stats().counts.upstream_not_asked, refused);
+    assert_eq!(mesh.stats().counts.upstream_skipped(), refused);
 }
 
 /// Some calls are reserved for tokens that were active before.
@@ -66,15 +66,15 @@ async fn failures_of_unknown_tokens_do_not_block_known_ones() {
         let token = format!("odd-{n}");
         setup
             .provider
-            .set_response(&token, Response::fails(UpstreamFault::INVALID_RESPONSE));
+            .set_response(&token, Response::fails(UpstreamFault::InvalidResponse));
         assert_eq!(outcome(&mesh, &token).await, "could_not_ask");
     }
     assert!(setup.provider.calls() <= 6);
-    assert!(mesh.health().upstreams[0].open);
+    assert!(mesh.health().upstreams[0].circuit_open());
     let fresh = mesh.verifier().max_age(Duration::ZERO);
     assert_eq!(outcome_of(&fresh, "good").await, "verified");
     // The answer closes the circuit breaker.
-    assert!(!mesh.health().upstreams[0].open);
+    assert!(!mesh.health().upstreams[0].circuit_open());
 }
 
 /// A caller takes the cluster's lock for a token only when its turn has come.

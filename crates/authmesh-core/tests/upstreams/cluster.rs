@@ -140,8 +140,8 @@ async fn opaque_tokens_can_be_previewed_explained_and_revoked() {
     assert_eq!(explained.issuer.unwrap().url, ISSUER);
     assert_eq!(explained.time.unwrap().expires_at, Some(START + 3600));
     let provider = explained.provider.unwrap();
-    assert_eq!((provider.asked_seconds_ago, provider.failures), (Some(0), 0));
-    assert!(!provider.open);
+    assert_eq!((provider.response_age_seconds(), provider.failures), (Some(0), 0));
+    assert!(!provider.circuit_open());
 
     let held = answer(&b, "good").await;
     let ended = tokio::spawn(async move { held.revoked().await });

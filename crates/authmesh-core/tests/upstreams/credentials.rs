@@ -73,10 +73,10 @@ async fn rejected_credentials_are_a_problem_until_a_later_test_passes() {
 
 #[tokio::test(start_paused = true)]
 async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls() {
-    for fault in [UpstreamFault::INVALID_RESPONSE, UpstreamFault::Configuration] {
+    for fault in [UpstreamFault::InvalidResponse, UpstreamFault::Configuration] {
         let (provider, mesh) = start(Response::Inactive).await;
         flood(&provider, &mesh, fault).await;
-        assert!(mesh.health().upstreams[0].open);
+        assert!(mesh.health().upstreams[0].circuit_open());
         assert_eq!(kinds(&mesh), ["token_checks_failing"]);
         let test_calls = provider.calls() - mesh.stats().counts.upstream_failed;
         assert!((2..=13).contains(&test_calls), "{test_calls}");
@@ -85,9 +85,9 @@ async fn errors_about_invalid_tokens_are_only_a_warning_and_cause_few_test_calls
 
 #[tokio::test(start_paused = true)]
 async fn test_calls_prove_nothing_at_a_provider_that_fails_for_every_unknown_token() {
-    let (provider, mesh) = start(Response::fails(UpstreamFault::INVALID_RESPONSE)).await;
+    let (provider, mesh) = start(Response::fails(UpstreamFault::InvalidResponse)).await;
     assert_eq!(kinds(&mesh), ["provider_failing"]);
     provider.set_response("good", Response::Active(active()));
     outcome(&mesh, "good").await;
-    flood(&provider, &mesh, UpstreamFault::INVALID_RESPONSE).await;
+    flood(&provider, &mesh, UpstreamFault::InvalidResponse).await;
 }

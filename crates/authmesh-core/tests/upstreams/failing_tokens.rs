@@ -45,7 +45,7 @@ async fn rejected_and_oversized_tokens_fail_no_valid_one() {
 async fn a_token_that_keeps_failing_backs_off_alone_until_it_works() {
     for fault in [
         UpstreamFault::TokenSpecific,
-        UpstreamFault::INVALID_RESPONSE,
+        UpstreamFault::InvalidResponse,
         UpstreamFault::Configuration,
     ] {
         let setup = UpstreamSetup::with_rare_polling();
@@ -73,9 +73,9 @@ async fn a_provider_that_is_down_gets_one_probe_at_a_time_and_is_served_stale() 
         (UpstreamFault::Unreachable, 1),
         (UpstreamFault::Unavailable, 1),
         (UpstreamFault::Unavailable, 20),
-        (UpstreamFault::INVALID_RESPONSE, 1),
-        (UpstreamFault::INVALID_RESPONSE, 4),
-        (UpstreamFault::INVALID_RESPONSE, 20),
+        (UpstreamFault::InvalidResponse, 1),
+        (UpstreamFault::InvalidResponse, 4),
+        (UpstreamFault::InvalidResponse, 20),
     ] {
         let setup = UpstreamSetup::with_rare_polling();
         let rules = rules_with(|rules| (rules.backoff_floor, rules.backoff_ceiling) = (SECOND, SECOND));
@@ -111,7 +111,7 @@ async fn a_rejected_token_does_not_keep_the_breaker_open_after_an_outage() {
     for _ in 0..5 {
         outcome(&mesh, "good").await;
     }
-    assert!(mesh.health().upstreams[0].open);
+    assert!(mesh.health().upstreams[0].circuit_open());
 
     setup
         .provider

@@ -163,7 +163,7 @@ async fn garbage_evicts_nothing_and_makes_no_statement() {
         assert_eq!(outcome(&mesh, token).await, "hit");
     }
     let after = mesh.stats();
-    assert_eq!((after.marks, after.outbox), (0, 0));
+    assert_eq!((after.revocations(), after.outbox), (0, 0));
     assert_eq!((after.verdicts, after.entries), (50, 50));
     assert_eq!(after.counts.statements_made, before.counts.statements_made);
     assert_eq!(setup.provider.calls(), 50 + 5000);
@@ -196,7 +196,7 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
     for fault in [
         UpstreamFault::Unreachable,
         UpstreamFault::Timeout,
-        UpstreamFault::INVALID_RESPONSE,
+        UpstreamFault::InvalidResponse,
         UpstreamFault::Configuration,
     ] {
         let (setup, a, b) = UpstreamSetup::with_two_nodes().await;
@@ -207,7 +207,10 @@ async fn an_outage_of_the_provider_is_never_a_verdict() {
             assert!(error.retry_after() >= Some(SECOND));
         }
         let counts = a.stats().counts;
-        assert_eq!((counts.could_not_ask, counts.refused, a.stats().verdicts), (3, 0, 0));
+        assert_eq!(
+            (counts.upstream_unavailable(), counts.refused, a.stats().verdicts),
+            (3, 0, 0)
+        );
         // The provider is back, and the next caller gets its answer, on this node and on others.
         setup.provider.set_all_responses(Response::Active(active()));
         assert_eq!(outcome(&a, "good").await, "verified");

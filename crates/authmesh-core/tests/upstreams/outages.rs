@@ -107,8 +107,8 @@ async fn a_stale_response_is_marked_counted_and_explained() {
     assert_eq!(explained.outcome, Some("stale"));
     assert!(explained.reason.contains("301 s old"), "{}", explained.reason);
     let provider = explained.provider.unwrap();
-    assert_eq!((provider.asked_seconds_ago, provider.failures), (Some(301), 2));
-    assert_eq!(provider.trouble.as_deref(), Some("it is down"));
+    assert_eq!((provider.response_age_seconds(), provider.failures), (Some(301), 2));
+    assert_eq!(provider.last_error(), Some("it is down"));
     assert_eq!((mesh.stats().counts.stale, mesh.stats().counts.upstream_failed), (2, 2));
 }
 
@@ -159,7 +159,7 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
         assert_eq!(outcome(&mesh, &format!("new-{n}")).await, "could_not_ask");
     }
     assert_eq!(mesh.health().status, Status::Degraded);
-    assert!(mesh.health().upstreams[0].open);
+    assert!(mesh.health().upstreams[0].circuit_open());
     assert_eq!(mesh.health().upstreams[0].failures, 5);
     let asked = Instant::now();
     for n in 0..100 {
@@ -197,7 +197,7 @@ async fn after_five_failures_there_is_one_probe_at_a_time() {
 #[tokio::test(start_paused = true)]
 async fn retry_after_of_the_provider_is_respected() {
     let (setup, mesh) = UpstreamSetup::with_node().await;
-    let mut busy = UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "429");
+    let mut busy = UpstreamError::new(UpstreamFault::InvalidResponse, "429");
     busy.retry_after = Some(20 * SECOND);
     setup.provider.set_all_responses(Response::Fails(busy));
     assert_eq!(refused(&mesh, "good").await.retry_after(), Some(20 * SECOND));

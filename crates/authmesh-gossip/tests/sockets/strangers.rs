@@ -46,7 +46,7 @@ async fn flood_gets_no_response_and_disturbs_no_member() {
     assert!(answered.is_err(), "{answered:?}");
     let counts = b.gossip.counts();
     assert!(counts.limited > 1000, "{counts:?}");
-    assert!(counts.unopened < 100, "{counts:?}");
+    assert!(counts.decryption_failures < 100, "{counts:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -108,7 +108,6 @@ impl HttpClientBuilder {
     /// [`key_set_limit`](Self::key_set_limit). More than 0, at most 16 MiB.
     ///
     /// Default: 64 KiB.
-    #[doc(alias = "token_answer_limit")]
     pub fn token_response_limit(mut self, bytes: usize) -> Self {
         self.token_response_limit = bytes;
         self

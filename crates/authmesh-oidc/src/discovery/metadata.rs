@@ -184,7 +184,7 @@ mod tests {
         assert_eq!(of("https://a.example").unwrap().url.as_str(), "https://a.example/jwks");
         for other in ["https://b.example", "https://A.example", "https://a.example:443"] {
             let error = of(other).unwrap_err();
-            assert_eq!(error.fault, UpstreamFault::INVALID_RESPONSE);
+            assert_eq!(error.fault, UpstreamFault::InvalidResponse);
             assert!(error.what.contains("must not be trusted"), "{other}: {}", error.what);
         }
         assert!(of("").unwrap_err().what.contains("has no issuer"));
@@ -222,7 +222,7 @@ mod tests {
             (r#"{"issuer":"https://a.example","jwks_uri":"/jwks"}"#, "is not a URL"),
         ] {
             let error = read(body).unwrap_err();
-            assert_eq!(error.fault, UpstreamFault::INVALID_RESPONSE);
+            assert_eq!(error.fault, UpstreamFault::InvalidResponse);
             assert!(error.what.contains(word), "{body}: {}", error.what);
             assert!(!error.what.contains("secret"), "{}", error.what);
         }

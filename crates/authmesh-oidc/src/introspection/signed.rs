@@ -36,7 +36,6 @@ const MIN_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// The JWKS is fetched on first use, again after 1 h, and when none of its keys verifies a response, at most every
 /// 10 s. If fetching fails, the old set remains valid for up to 24 h.
 #[derive(Clone)]
-#[doc(alias = "SignedAnswers")]
 pub struct SignedResponses {
     pub(super) issuer: String,
     pub(super) audience: Option<String>,

@@ -132,7 +132,6 @@ impl Preset {
 
     /// The meaning of the audience at this provider.
     #[must_use]
-    #[doc(alias = "audience_is")]
     pub fn audience_description(&self) -> &str {
         &self.data.audience
     }
@@ -151,14 +150,12 @@ impl Preset {
 
     /// The credentials and permissions that authmesh needs to end users' sessions, if the preset supports sign-out.
     #[must_use]
-    #[doc(alias = "sign_out_needs")]
     pub fn sign_out_requirements(&self) -> Option<&str> {
         self.data.sign_out.as_ref().map(|sign_out| &*sign_out.needs)
     }
 
     /// An explanation of why the preset validates tokens as it does.
     #[must_use]
-    #[doc(alias = "why")]
     pub fn rationale(&self) -> &str {
         &self.data.tokens.why
     }

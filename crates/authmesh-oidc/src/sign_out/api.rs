@@ -129,7 +129,7 @@ fn transport_failure(error: &reqwest::Error, target: &str) -> FailedAttempt {
 }
 
 fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
-    use UpstreamFault::{Answer as BadResponse, Configuration};
+    use UpstreamFault::{Configuration, InvalidResponse};
 
     let status = response.status();
     let retry_after = headers::retry_delay(status, response.headers(), SystemTime::now())
@@ -152,10 +152,18 @@ fn status_failure(response: &Response, template: &Request) -> FailedAttempt {
             Configuration,
             Recovery::None,
         ),
-        StatusCode::TOO_MANY_REQUESTS => (", the provider's rate limit is reached", BadResponse, Recovery::Retry),
-        _ if status.is_redirection() => (", a redirect: configure the final address", BadResponse, Recovery::None),
-        _ if status.is_server_error() => ("", BadResponse, Recovery::Retry),
-        _ => ("", BadResponse, Recovery::None),
+        StatusCode::TOO_MANY_REQUESTS => (
+            ", the provider's rate limit is reached",
+            InvalidResponse,
+            Recovery::Retry,
+        ),
+        _ if status.is_redirection() => (
+            ", a redirect: configure the final address",
+            InvalidResponse,
+            Recovery::None,
+        ),
+        _ if status.is_server_error() => ("", InvalidResponse, Recovery::Retry),
+        _ => ("", InvalidResponse, Recovery::None),
     };
 
     let advice = retry_after

@@ -75,7 +75,6 @@ pub struct SignOut {
 /// The result of signing out a user or a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "SignedOut")]
 pub enum SignOutOutcome {
     /// The provider ended the sessions.
     Ended,
@@ -170,7 +169,6 @@ impl SignOut {
     ///
     /// # Errors
     /// [`UpstreamFault::Configuration`] when the HTTP client does not allow the URL.
-    #[doc(alias = "client_at")]
     pub fn client_credentials(mut self, token_url: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
         let token_endpoint = Location::at(EndpointKind::Token, token_url, &self.api.http)?;
         self.api.access = Access::client(token_endpoint, auth);
@@ -182,7 +180,6 @@ impl SignOut {
     ///
     /// # Errors
     /// As [`client_credentials`](Self::client_credentials).
-    #[doc(alias = "client_of")]
     pub fn discover_client_credentials(mut self, issuer: &str, auth: ClientAuth) -> Result<Self, UpstreamError> {
         let token_endpoint = Location::discover(EndpointKind::Token, issuer, None, &self.api.http)?;
         self.api.access = Access::client(token_endpoint, auth);
@@ -191,7 +188,6 @@ impl SignOut {
 
     /// The `scope` and `audience` to request with the client credentials grant. Call `client_credentials` or
     /// `discover_client_credentials` first.
-    #[doc(alias = "access")]
     pub fn scope_and_audience(mut self, scope: Option<String>, audience: Option<String>) -> Self {
         self.api.access.set_token_parameters(scope, audience);
         self
@@ -323,7 +319,7 @@ impl SignOut {
                             // Only an error response (`Answer`) is specific to this session. An outage, a wrong setting
                             // or a rate limit would fail the other sessions too.
                             Err(error)
-                                if error.fault != UpstreamFault::INVALID_RESPONSE || error.retry_after.is_some() =>
+                                if error.fault != UpstreamFault::InvalidResponse || error.retry_after.is_some() =>
                             {
                                 return Err(error);
                             }

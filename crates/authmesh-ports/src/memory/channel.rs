@@ -326,7 +326,7 @@ impl Channel {
         ttl: Duration,
     ) -> LeaseOutcome {
         let Some(head) = self.head() else {
-            return LeaseOutcome::NO_LOG;
+            return LeaseOutcome::NoLog;
         };
         let is_replaceable = invalid_value.is_some() && self.value(&name, now) == invalid_value;
         match self.current_value(&name, now).map(|stored| stored.content) {
@@ -362,7 +362,7 @@ impl Channel {
 
     pub(super) fn take_hold(&mut self, name: EntryName, nonce: Nonce, now: Moment, ttl: Duration) -> HoldOutcome {
         if self.head().is_none() {
-            return HoldOutcome::NO_LOG;
+            return HoldOutcome::NoLog;
         }
         let mut holders = self.holders(&name).unwrap_or_default();
         holders.retain(|holder| millis(now) < holder.until);
@@ -371,7 +371,7 @@ impl Channel {
             holder.until = until;
             HoldOutcome::Renewed
         } else if holders.len() == MAX_HOLDERS {
-            return HoldOutcome::TOO_MANY_WRITERS;
+            return HoldOutcome::TooManyWriters;
         } else {
             holders.push(Holder { nonce, until });
             HoldOutcome::Taken

@@ -75,7 +75,6 @@ impl Hub {
 
     /// Sets the seeds, as one DNS name would. Without Redis, a node must reach more than half of them before it forms a
     /// new cluster. Default: none; nodes form one once they see as many members as their settings expect.
-    #[doc(alias = "name_seeds")]
     pub fn set_seeds<'a>(&self, nodes: impl IntoIterator<Item = &'a HubGossip>) {
         let addresses = nodes.into_iter().map(|node| node.address).collect();
         self.state().seeds = Some(addresses);

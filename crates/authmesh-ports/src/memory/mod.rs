@@ -114,7 +114,6 @@ impl Cluster {
     /// returns; those that expire first are evicted. It stores no revocations, because the node already has them.
     /// [`Cluster::lose_newest`] only drops log entries, without undoing their effects.
     #[must_use]
-    #[doc(alias = "of_one_node")]
     pub fn single_node(clock: Arc<dyn Clock>, value_bytes: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
         let limits = Limits {
             log_entries: SINGLE_NODE_LOG_LEN,
@@ -148,14 +147,12 @@ impl Cluster {
 
     /// Sets whether the cluster is up: `false` starts an outage, and `true` ends it. During an outage, all calls fail
     /// with [`PortError::Unavailable`], and there are no notifications. The data is kept.
-    #[doc(alias = "set_up")]
     pub fn set_available(&self, up: bool) {
         self.state().is_up = up;
     }
 
     /// Sets whether the cluster accepts commits. If not, it is like a primary without its replicas or with a full disk:
     /// L2 still works, but the reads that prove a node coherent fail, because the log may lack revocations.
-    #[doc(alias = "set_takes_commits")]
     pub fn set_accepts_commits(&self, takes: bool) {
         self.state().accepts_commits = takes;
     }
@@ -191,13 +188,11 @@ impl Cluster {
     }
 
     /// Inserts an element into a channel's revocation table, like an attacker with access to Redis.
-    #[doc(alias = "plant")]
     pub fn insert_revocation(&self, channel: ChannelId, element: StoredRevocation) {
         self.state().channels[channel.index()].insert_unchecked(element);
     }
 
     /// Removes elements from a channel's revocation table, like an attacker with access to Redis.
-    #[doc(alias = "uproot")]
     pub fn remove_revocations(&self, channel: ChannelId, elements: &[StoredRevocation]) {
         self.state().channels[channel.index()].purge(elements);
     }
@@ -209,7 +204,6 @@ impl Cluster {
 
     /// Like [`Cluster::forge`], but appends a log-only entry, whose revocation is not in the table. A commit leaves
     /// such an entry while a hash slot of Redis Cluster migrates.
-    #[doc(alias = "forge_bare")]
     pub fn forge_log_only(&self, channel: ChannelId, statement: Vec<u8>) {
         self.append_raw(channel, Payload::Bare(statement));
     }

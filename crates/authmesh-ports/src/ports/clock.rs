@@ -13,7 +13,6 @@ pub trait Clock: fmt::Debug + Send + Sync {
 
     /// The current time, with a `wall` that does not lag. Everything except a cache hit uses it. With a lag, a token
     /// issued in the first milliseconds of a second could seem to be from the future, or escape a revocation.
-    #[doc(alias = "now_precise")]
     fn exactly(&self) -> Now {
         self.now()
     }

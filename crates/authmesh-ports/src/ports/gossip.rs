@@ -19,11 +19,9 @@ use super::{BoxFuture, GossipCensus, GossipSeeds, PortError};
 
 /// The maximum size of a [`Gossip::broadcast`] item, and of a [`Gossip::ask`] request or response, in bytes. With
 /// header and envelope, it fits in a datagram of 1,400 bytes.
-#[doc(alias = "MAX_SMALL")]
 pub const MAX_GOSSIP_ITEM_BYTES: usize = 1200;
 
 /// The maximum size of a [`Gossip::pull`] request or response, in bytes.
-#[doc(alias = "MAX_LARGE")]
 pub const MAX_PULL_BYTES: usize = 1 << 20;
 
 /// A stream of gossip events. It ends when the adapter gives up; the node then opens it again.
@@ -144,7 +142,6 @@ pub enum GossipEvent {
 /// A request from a member, through [`Gossip::ask`] or [`Gossip::pull`]. Dropping it without a response looks like
 /// packet loss to the sender.
 #[derive(Debug)]
-#[doc(alias = "Asked")]
 pub struct GossipRequest {
     /// The sender. Its datagrams have proven that it has the key ring and is currently at its address.
     pub from: GossipPeer,
@@ -164,19 +161,15 @@ pub struct GossipCounts {
     /// Datagrams sent.
     pub datagrams_sent: u64,
     /// Datagrams received and accepted.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub datagrams_taken: u64,
+    #[serde(rename = "datagrams_taken")]
+    pub datagrams_accepted: u64,
     /// Bytes sent, in datagrams and streams.
     pub bytes_sent: u64,
     /// Bytes received, in datagrams and streams.
     pub bytes_received: u64,
     /// Datagrams and frames that could not be decrypted.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub unopened: u64,
+    #[serde(rename = "unopened")]
+    pub decryption_failures: u64,
     /// Datagrams that were replayed, or older than the replay window.
     pub replayed: u64,
     /// Datagrams and streams that a rate limit rejected before decryption.
@@ -190,33 +183,8 @@ pub struct GossipCounts {
     /// Streams opened to other nodes.
     pub streams_opened: u64,
     /// Streams that other nodes opened.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub streams_taken: u64,
+    #[serde(rename = "streams_taken")]
+    pub streams_accepted: u64,
     /// Members that SWIM considers alive.
     pub members: u64,
-}
-
-impl GossipCounts {
-    /// Datagrams received and accepted.
-    #[must_use]
-    #[doc(alias = "datagrams_taken")]
-    pub const fn datagrams_accepted(&self) -> u64 {
-        self.datagrams_taken
-    }
-
-    /// Datagrams and frames that could not be decrypted.
-    #[must_use]
-    #[doc(alias = "unopened")]
-    pub const fn decryption_failures(&self) -> u64 {
-        self.unopened
-    }
-
-    /// Streams that other nodes opened.
-    #[must_use]
-    #[doc(alias = "streams_taken")]
-    pub const fn streams_accepted(&self) -> u64 {
-        self.streams_taken
-    }
 }

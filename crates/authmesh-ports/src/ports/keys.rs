@@ -53,7 +53,6 @@ pub struct KeyFetch {
 
 /// A fetched JWKS, not yet parsed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "Fetched")]
 pub struct FetchedJwks {
     /// The document, or "not modified".
     pub body: FetchedBody,
@@ -92,32 +91,29 @@ pub enum UpstreamFault {
     /// Connecting, or the whole call, timed out.
     Timeout,
     /// The response is invalid: a wrong status, content type, size or issuer, or a redirect.
-    Answer,
+    InvalidResponse,
     /// The local configuration is wrong: a URL that policy forbids, or credentials that the upstream rejects. Retrying
     /// does not help.
     Configuration,
-    /// Like [`Self::INVALID_RESPONSE`], for a token that the upstream has denied before without saying why. This is
+    /// Like [`Self::InvalidResponse`], for a token that the upstream has denied before without saying why. This is
     /// no new sign of an outage, so it does not open the circuit breaker.
     RepeatedDenial,
-    /// Like [`Self::INVALID_RESPONSE`], for a failure that concerns only the token in question: HTTP 400, or an
+    /// Like [`Self::InvalidResponse`], for a failure that concerns only the token in question: HTTP 400, or an
     /// oversized response. It does not count toward the circuit breaker.
     TokenSpecific,
-    /// Like [`Self::INVALID_RESPONSE`], for a response which says that the upstream cannot check tokens now: HTTP 429
+    /// Like [`Self::InvalidResponse`], for a response which says that the upstream cannot check tokens now: HTTP 429
     /// or 502 to 504. Each one counts toward the circuit breaker, as a timeout does.
     Unavailable,
 }
 
 impl UpstreamFault {
-    /// Another name for [`Self::Answer`].
-    pub const INVALID_RESPONSE: Self = Self::Answer;
-
     /// A stable label for metrics and traces.
     #[must_use]
     pub const fn code(self) -> &'static str {
         match self {
             Self::Unreachable => "unreachable",
             Self::Timeout => "timeout",
-            Self::Answer | Self::RepeatedDenial | Self::TokenSpecific | Self::Unavailable => "answer",
+            Self::InvalidResponse | Self::RepeatedDenial | Self::TokenSpecific | Self::Unavailable => "answer",
             Self::Configuration => "configuration",
         }
     }

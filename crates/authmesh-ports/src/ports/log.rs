@@ -204,7 +204,6 @@ pub enum Effect {
 
 /// The result of a successful commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "Committed")]
 pub struct CommitResponse {
     /// The entry that was appended, with its head.
     pub entry: LogEntry,
@@ -245,7 +244,6 @@ pub struct LogSlice {
 
 /// A channel's revocation table, read atomically.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "MarkTable")]
 pub struct StoredTable {
     /// The log's head at the time of the read.
     pub head: Option<Head>,

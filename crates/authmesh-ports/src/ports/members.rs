@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::{BoxFuture, PortError};
 
 /// The maximum size of a member's encrypted statistics, in bytes.
-#[doc(alias = "MAX_FIGURES")]
 pub const MAX_STATS_BYTES: usize = 1024;
 
 /// Stores one encrypted registration per member, on a server such as Redis.

@@ -66,38 +66,6 @@ pub use tokens::{ActiveToken, TokenSource, TokenState};
 use std::future::Future;
 use std::pin::Pin;
 
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type StoredMark = StoredRevocation;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Asked = GossipRequest;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type MarkTable = StoredTable;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Fetched = FetchedJwks;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Committed = CommitResponse;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub const MAX_LARGE: usize = MAX_PULL_BYTES;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub const MAX_SMALL: usize = MAX_GOSSIP_ITEM_BYTES;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub const MAX_FIGURES: usize = MAX_STATS_BYTES;
-
 /// A boxed future, as every port method returns it.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

@@ -89,14 +89,9 @@ pub enum LeaseOutcome {
     /// L2 has a current value: read again.
     Present,
     /// The channel has no log yet, and so no [`Place`] with which a value could be stored.
-    Unborn,
+    NoLog,
     /// The key's source is being written, so no value may be kept.
     OnHold,
-}
-
-impl LeaseOutcome {
-    /// Another name for [`Self::Unborn`].
-    pub const NO_LOG: Self = Self::Unborn;
 }
 
 /// The result of a writer's attempt to put a key on hold in L2. A nonce identifies the writer.
@@ -107,17 +102,9 @@ pub enum HoldOutcome {
     /// This writer's hold had not expired, and is extended.
     Renewed,
     /// The channel has no log yet.
-    Unborn,
+    NoLog,
     /// The maximum number of writers already have a hold on the key.
-    Crowded,
-}
-
-impl HoldOutcome {
-    /// Another name for [`Self::Unborn`].
-    pub const NO_LOG: Self = Self::Unborn;
-
-    /// Another name for [`Self::Crowded`].
-    pub const TOO_MANY_WRITERS: Self = Self::Crowded;
+    TooManyWriters,
 }
 
 /// What an L2 read found.

@@ -97,7 +97,7 @@ fn without_coherence_or_l2_a_fill_loads_and_stores_nothing() {
     };
     let actions = run(&mut fill(), [blind, Input::Loaded(true)]);
     assert_eq!(actions, vec![Action::ReadL2, Action::Load, Action::StoreInL1]);
-    for outcome in [None, Some(LeaseOutcome::NO_LOG)] {
+    for outcome in [None, Some(LeaseOutcome::NoLog)] {
         let mut fill = fill();
         let actions = run(
             &mut fill,

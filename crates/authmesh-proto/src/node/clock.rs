@@ -22,10 +22,6 @@ impl Elapsed {
         Self(self.0.plus(by))
     }
 
-    pub(super) const fn since(self, earlier: Self) -> Duration {
-        self.0.since(earlier.0)
-    }
-
     /// For the driver, which has one type for both clocks.
     pub(super) const fn for_driver(self) -> Moment {
         self.0

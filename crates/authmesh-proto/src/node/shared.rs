@@ -1,7 +1,6 @@
 //! The state that a node's state machine shares with the threads that serve requests.
 
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use crate::crypto::{Namer, ScopeKind};
 use crate::ident::{ChannelId, Digest, EntryName, Epoch, Position, ScopeId};
@@ -9,8 +8,6 @@ use crate::revocations::{RevocationTable, bucket_of, element_digest};
 use crate::statement::{Revocation, RevocationKey, Statement, StatementBody};
 use crate::time::{Moment, Now, Unix};
 
-/// No entry stays in L1 for longer.
-pub(super) const MAX_ENTRY_LIFETIME: Duration = Duration::from_secs(86_400);
 /// Limits how long requests wait for the lock.
 const MAX_REVOCATIONS_PER_LOCK: usize = 256;
 

@@ -89,7 +89,6 @@ pub const fn bucket_of_hour(hour: u64) -> usize {
 
 /// A revocation as it is stored in Redis. Redis cannot decrypt it, but rank and digest are enough to merge it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-#[doc(alias = "StoredMark")]
 pub struct StoredRevocation {
     /// The expiry in hours since the Unix epoch. The bucket is this number modulo [`BUCKETS`].
     pub hour: u64,

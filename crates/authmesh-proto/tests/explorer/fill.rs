@@ -284,7 +284,7 @@ impl World<'_> {
             Value::Lock(..) | Value::Record { .. }
                 if !self.is_live() && self.is_disabled(Control::LockReplacesOutdated) =>
             {
-                LeaseOutcome::NO_LOG
+                LeaseOutcome::NoLog
             }
             _ => {
                 let place = self.logs[KEY].head().place();

@@ -51,7 +51,7 @@ pub(crate) async fn measure(server: &Server, commits: usize) -> Vec<Figure> {
         .await;
         added.push(each as f64 / begin.elapsed().as_secs_f64());
     }
-    assert_eq!(mesh.stats().marks, 3 * each * ROUNDS);
+    assert_eq!(mesh.stats().revocations(), 3 * each * ROUNDS);
     mesh.shutdown().await;
     vec![
         Figure::new("commits of one node, 64 at once", median(&made), "/s").beside("plain XADD", median(&added)),

@@ -34,7 +34,7 @@ pub(crate) async fn measure(server: &Server, revocations: usize, joins: usize) -
         loaded.push(begin.elapsed().as_secs_f64());
         coherent(&joined).await;
         proven.push(begin.elapsed().as_secs_f64());
-        assert_eq!(joined.stats().marks, revocations);
+        assert_eq!(joined.stats().revocations(), revocations);
         joined.shutdown().await;
     }
     vec![

@@ -21,10 +21,6 @@ use crate::connect::{self, CertificateName};
 use crate::error::{self, ConnectError};
 use crate::keys::Keys;
 
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{FailedServer as Silent, MissingPermission as Missing, TestMethod as Tested};
-
 /// The number of slots in a Redis Cluster.
 pub const SLOTS: u32 = 16_384;
 // What nodes lose if a part of Redis does not work.
@@ -37,15 +33,11 @@ const WITHOUT_L2: &str = "the L2 cache does not work fully, so nodes may not sha
 pub struct Survey {
     /// The servers that answered: the single server, or the primaries of a Redis Cluster in the order of their slots.
     pub servers: Vec<Server>,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub silent: Vec<FailedServer>,
+    pub(crate) failed_servers: Vec<FailedServer>,
     /// How many of the [`SLOTS`] have a primary, according to the configured address that reports the most. `None` for
     /// a single server, and if the cluster did not report its slots.
     pub slots: Option<u32>,
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub topology: Option<String>,
+    pub(crate) topology_error: Option<String>,
     /// The addresses of the Sentinels that name the current primary. The others are among the failed servers.
     /// An address is listed once for each such Sentinel that it leads to.
     pub sentinels: Vec<String>,
@@ -58,23 +50,20 @@ pub struct Survey {
 impl Survey {
     /// The configured addresses, primaries and replicas that did not respond or are unusable, with the reason.
     #[must_use]
-    #[doc(alias = "silent")]
     pub fn failed_servers(&self) -> &[FailedServer] {
-        &self.silent
+        &self.failed_servers
     }
 
     /// The error, if the servers of the Redis Cluster could not be listed.
     #[must_use]
-    #[doc(alias = "topology")]
     pub fn topology_error(&self) -> Option<&str> {
-        self.topology.as_deref()
+        self.topology_error.as_deref()
     }
 }
 
 /// An address that could not be surveyed: its server did not respond, or responded but is unusable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Silent")]
 pub struct FailedServer {
     /// Host and port.
     pub address: String,
@@ -157,7 +146,6 @@ pub struct Permissions {
 /// How the survey tested the permissions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Tested")]
 pub enum TestMethod {
     /// By `ACL DRYRUN`.
     DryRun,
@@ -170,7 +158,6 @@ pub enum TestMethod {
 /// A missing permission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Missing")]
 pub enum MissingPermission {
     /// A command, in lower case.
     Command(String),
@@ -227,9 +214,9 @@ async fn survey_all_seeds(config: &RedisConfig) -> Result<Survey, ConnectError> 
     let keys = Keys::new(&config.prefix, &config.cluster)?;
     let mut report = Survey {
         servers: Vec::new(),
-        silent: Vec::new(),
+        failed_servers: Vec::new(),
         slots: None,
-        topology: None,
+        topology_error: None,
         sentinels: Vec::new(),
         known_sentinels: 0,
         replicas: Vec::new(),

@@ -30,7 +30,7 @@ pub(super) async fn inspect(config: &RedisConfig, keys: &Keys, survey: &mut Surv
             list_votes(&poll, survey);
             inspect_servers(config, keys, &winner.map, survey).await;
         }
-        (Choice::Wait, Some(report)) => survey.silent.push(FailedServer {
+        (Choice::Wait, Some(report)) => survey.failed_servers.push(FailedServer {
             refused: true,
             ..FailedServer::new(&report.source.address, poll.to_error())
         }),
@@ -40,9 +40,9 @@ pub(super) async fn inspect(config: &RedisConfig, keys: &Keys, survey: &mut Surv
                 && let Some(refusal) = refusal
                 && let Some((server, why)) = inspect_without_slots(config, keys, &refusal.source.address).await
             {
-                survey.silent.retain(|failure| failure.why != why);
+                survey.failed_servers.retain(|failure| failure.why != why);
                 survey.servers.push(server);
-                survey.topology = Some(why);
+                survey.topology_error = Some(why);
             }
         }
     }
@@ -55,7 +55,7 @@ fn list_failures(poll: &Poll, survey: &mut Survey) {
     errors.sort_by_key(|&error| (!error.is_refusal(), &error.source));
     for error in errors {
         if seen.insert(&error.source) {
-            survey.silent.push(FailedServer {
+            survey.failed_servers.push(FailedServer {
                 refused: error.has_replied,
                 ..FailedServer::new(&error.source.address, error.error.clone())
             });
@@ -81,7 +81,7 @@ fn list_votes(poll: &Poll, survey: &mut Survey) {
             winner.best.map
         );
         survey
-            .silent
+            .failed_servers
             .push(FailedServer::new(&vote.source.address, PortError::Refused(why)));
     }
 }
@@ -125,8 +125,8 @@ async fn inspect_servers(config: &RedisConfig, keys: &Keys, map: &SlotMap, surve
 
 /// The server may already be listed as a configured address.
 fn replace_failure(survey: &mut Survey, failure: FailedServer) {
-    survey.silent.retain(|listed| listed.address != failure.address);
-    survey.silent.push(failure);
+    survey.failed_servers.retain(|listed| listed.address != failure.address);
+    survey.failed_servers.push(failure);
 }
 
 /// Also returns the server's reply to `INFO`.

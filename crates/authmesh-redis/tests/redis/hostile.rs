@@ -88,7 +88,7 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
         assert_eq!(head(&adapter).await, None);
         assert_eq!(
             adapter.lease(entry(1), nonce(), None, LONG_TTL).await.unwrap(),
-            LeaseOutcome::NO_LOG
+            LeaseOutcome::NoLog
         );
         let late = start_epoch(&adapter, Some(epoch)).await;
         assert_eq!(late, Ok(false), "the scripts agree with the nodes");

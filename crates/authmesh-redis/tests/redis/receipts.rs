@@ -117,13 +117,13 @@ async fn flushing_redis_causes_no_provider_calls() {
         }
     };
     all_are_accepted().await;
-    let adopted = mesh.stats().counts.adoptions;
+    let adopted = mesh.stats().counts.epoch_changes();
 
     let refused = issuer.introspection_faults().all().fail();
     assert_eq!(server.cli(&["FLUSHALL"]).trim(), "OK");
     eventually("every channel follows a new epoch", async || {
         all_are_accepted().await;
-        mesh.stats().counts.adoptions >= adopted + 64 && mesh.health().coherent
+        mesh.stats().counts.epoch_changes() >= adopted + 64 && mesh.health().coherent
     })
     .await;
     all_are_accepted().await;

@@ -187,7 +187,7 @@ async fn a_cluster_that_announces_ip_addresses_is_verified_by_name() {
     commit_ok(&adapter, invalidation(1)).await;
     wait_until_notified(&adapter, &mut subscribe(&adapter).await).await;
     let found = survey(&by_name().ca_file(authority.certificate())).await.unwrap();
-    assert!(found.silent.is_empty(), "{found:?}");
+    assert!(found.failed_servers().is_empty(), "{found:?}");
     assert_eq!(found.servers.len(), 1, "{found:?}");
 
     // Neither redis.url nor the cluster names the host of the certificate.

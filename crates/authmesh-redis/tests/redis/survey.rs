@@ -22,9 +22,9 @@ async fn survey_as_user(server: &Server, rules: &[&str]) -> Survey {
 async fn a_server_is_described_and_nothing_is_left_in_it() {
     let server = Server::with(&["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"]).await;
     let found = run_survey(server.config()).await;
-    assert!(found.silent.is_empty(), "{found:?}");
+    assert!(found.failed_servers().is_empty(), "{found:?}");
     assert!(found.slots.is_none(), "{found:?}");
-    assert!(found.topology.is_none(), "{found:?}");
+    assert!(found.topology_error().is_none(), "{found:?}");
     let [one] = &found.servers[..] else {
         panic!("{found:?}");
     };
@@ -137,18 +137,18 @@ async fn a_silent_server_is_listed_with_the_reason() {
     let mut server = Server::start().await;
     let wrong = run_survey(server.config().username("unknown").password(Secret::new("s3cret"))).await;
     assert!(wrong.servers.is_empty());
-    assert!(wrong.silent[0].refused, "{wrong:?}");
-    assert!(wrong.silent[0].why.contains("redis.username"), "{wrong:?}");
+    assert!(wrong.failed_servers()[0].refused, "{wrong:?}");
+    assert!(wrong.failed_servers()[0].why.contains("redis.username"), "{wrong:?}");
     assert!(!format!("{wrong:?}").contains("s3cret"));
 
     server.freeze();
     let frozen = run_survey(server.config().connect_timeout(Duration::from_millis(200))).await;
     assert!(frozen.servers.is_empty(), "{frozen:?}");
-    assert!(!frozen.silent[0].refused, "{frozen:?}");
+    assert!(!frozen.failed_servers()[0].refused, "{frozen:?}");
     server.thaw();
 
     server.kill();
     let gone = run_survey(server.config()).await;
-    assert_eq!(gone.silent[0].address, server.address().to_string());
-    assert!(gone.silent[0].why.contains("refused"), "{gone:?}");
+    assert_eq!(gone.failed_servers()[0].address, server.address().to_string());
+    assert!(gone.failed_servers()[0].why.contains("refused"), "{gone:?}");
 }

@@ -62,7 +62,6 @@ ops! {
         /// Subscribes to pub/sub notifications: [`Bus::subscribe`](authmesh_core::ports::Bus::subscribe).
         Subscribe,
         /// An incoming pub/sub notification.
-        #[doc(alias = "Notification")]
         Bell,
         /// Sends a message to a member through Redis: [`Bus::tell`](authmesh_core::ports::Bus::tell).
         Tell,
@@ -181,7 +180,6 @@ pub enum Call {
     Reseal { channel: ChannelId, elements: Vec<(StoredRevocation, Vec<u8>)> },
     Subscribe,
     /// An incoming pub/sub notification, or another event of the subscription.
-    #[doc(alias = "Notification")]
     Bell(BusEvent),
     Tell { member: Origin, message: Vec<u8> },
     ReadValue { name: EntryName },
@@ -286,7 +284,6 @@ fn byte_strings<'a>(name: &'a EntryName, over: &'a Option<Vec<u8>>, value: &'a [
 /// An incoming gossip event: a [`GossipEvent`] without the channel for a response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Heard")]
 pub enum IncomingEvent {
     /// A member is alive, or its address or name has changed.
     Up(GossipPeer),

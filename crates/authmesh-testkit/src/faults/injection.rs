@@ -76,7 +76,6 @@ impl fmt::Debug for Alteration {
 }
 
 /// Selects the calls for a fault.
-#[doc(alias = "Select")]
 pub struct CallSelector(Box<dyn Fn(&Call) -> bool + Send + Sync>);
 
 impl CallSelector {
@@ -135,7 +134,6 @@ impl Fault {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "hit")]
     pub async fn wait_for_hits(&self, times: u64) {
         let mut hits = self.0.hits.subscribe();
         // The sender lives as long as `self`.
@@ -152,7 +150,6 @@ impl Fault {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "holds")]
     pub async fn wait_for_held(&self, calls: usize) {
         let mut count = self.0.hanging_calls.subscribe();
         let _ = with_deadline(

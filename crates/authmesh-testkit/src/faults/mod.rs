@@ -67,10 +67,6 @@ use reply::Outcome;
 // `with_deadline` awaits a future, and panics if it takes too long.
 use crate::wait::with_deadline;
 
-/// The former names. Hidden, but stable.
-#[doc(hidden)]
-pub use self::{CallSelector as Select, FaultBuilder as When, IncomingEvent as Heard};
-
 const MAX_RECORDED_CALLS: usize = 100_000;
 
 /// Wraps an adapter and adds faults. Implements all ports of the adapter.
@@ -208,7 +204,6 @@ impl Faults {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "called")]
     pub async fn wait_for_calls(&self, op: Op, times: u64) {
         let mut counts = self.0.counts.subscribe();
         let wait = counts.wait_for(|counts| counts.started[op as usize] >= times);
@@ -220,7 +215,6 @@ impl Faults {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "next_end")]
     pub async fn next_completion(&self, op: Op) {
         let mut counts = self.0.counts.subscribe();
         let count_before = counts.borrow().ended[op as usize];

@@ -10,7 +10,6 @@ use super::reply::{Failure, Reply};
 
 /// Builds a fault: for which calls, and how often. Default: for all matching calls, until [`Fault::lift`].
 #[must_use = "the fault is created by choosing an action"]
-#[doc(alias = "When")]
 pub struct FaultBuilder<'a> {
     faults: &'a Faults,
     select: CallSelector,
@@ -85,15 +84,8 @@ impl<'a> FaultBuilder<'a> {
     }
 
     /// Executes the call, but loses the response.
-    #[doc(alias = "lose_answer")]
     pub fn lose_response(self) -> Fault {
         self.with_action(Action::LoseAnswer)
-    }
-
-    /// The former name. Hidden, but stable.
-    #[doc(hidden)]
-    pub fn lose_answer(self) -> Fault {
-        self.lose_response()
     }
 
     /// Holds the call until the fault is lifted.
@@ -102,15 +94,8 @@ impl<'a> FaultBuilder<'a> {
     }
 
     /// Executes the call, but holds the response until the fault is lifted.
-    #[doc(alias = "hang_answer")]
     pub fn hang_response(self) -> Fault {
         self.with_action(Action::HangAnswer)
-    }
-
-    /// The former name. Hidden, but stable.
-    #[doc(hidden)]
-    pub fn hang_answer(self) -> Fault {
-        self.hang_response()
     }
 
     /// Executes the call twice, or delivers the message twice.

@@ -10,7 +10,6 @@ use super::{TestIssuer, merge_json};
 /// Builds a token, see [`TestIssuer::mint`]. The defaults are those of [`TestIssuer::token`].
 #[must_use = "call `sign` or `opaque` to get the token"]
 #[derive(Debug, Clone)]
-#[doc(alias = "Mint")]
 pub struct TokenBuilder<'a> {
     issuer: &'a TestIssuer,
     claims: Value,

@@ -260,7 +260,6 @@ impl TestIssuer {
 
     /// The JWKS that it publishes, with its HTTP metadata.
     #[must_use]
-    #[doc(alias = "published")]
     pub fn jwks_endpoint(&self) -> &JwksEndpoint {
         self.0.key_source.inner()
     }
@@ -309,7 +308,6 @@ impl TestIssuer {
     }
 
     /// Waits until the JWKS has been requested this many times in total.
-    #[doc(alias = "asked")]
     pub async fn wait_for_requests(&self, times: u64) {
         self.faults().wait_for_calls(Op::Fetch, times).await;
     }

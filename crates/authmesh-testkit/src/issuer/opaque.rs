@@ -44,7 +44,6 @@ impl OpaqueTokens {
     }
 
     /// Makes a token inactive. Nodes do not notice until their cached responses expire.
-    #[doc(alias = "end")]
     pub fn revoke(&self, token: &str) {
         self.state.lock().tokens.remove(token);
     }

@@ -8,7 +8,6 @@ use authmesh_core::proto::time::Unix;
 use parking_lot::Mutex;
 
 /// A mock JWKS endpoint: a document and its HTTP headers. Returns "not modified" to a fetch with the current `ETag`.
-#[doc(alias = "Published")]
 pub struct JwksEndpoint(Mutex<PublishedState>);
 
 // Users may pass it to `catch_unwind`, and `parking_lot` does not implement this marker.
@@ -46,7 +45,6 @@ impl JwksEndpoint {
     }
 
     /// Sets whether documents have entity tags (`ETag`). Default: no.
-    #[doc(alias = "tags")]
     pub fn etags(&self, enabled: bool) {
         self.0.lock().has_etags = enabled;
     }
@@ -63,7 +61,6 @@ impl JwksEndpoint {
 
     /// Whether the last fetch asked to bypass HTTP caches (`Cache-Control: no-cache`).
     #[must_use]
-    #[doc(alias = "went_past_caches")]
     pub fn bypassed_caches(&self) -> bool {
         self.0.lock().last_fetch_bypassed_caches
     }

@@ -26,7 +26,6 @@ pub fn key_ring() -> KeyRing {
 
 /// Short intervals for the log reader, so that tests finish quickly. The lease keeps its default of 3 s.
 #[must_use]
-#[doc(alias = "quick")]
 pub fn fast_log_reader() -> LogReaderConfig {
     LogReaderConfig {
         watermark_period: Duration::from_millis(50),

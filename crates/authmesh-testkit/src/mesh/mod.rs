@@ -126,7 +126,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "refused")]
     pub async fn wait_until_revoked(&self, node: usize, token: &str) {
         eventually("a node refuses the token as revoked", || async {
             matches!(self.verify(node, token).await, Err(VerifyError::Revoked(_)))
@@ -138,7 +137,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE).
-    #[doc(alias = "taken")]
     pub async fn wait_until_accepted(&self, node: usize, token: &str) {
         eventually("a node accepts the token", || async {
             self.verify(node, token).await.is_ok()
@@ -150,7 +148,6 @@ impl TestMesh {
     ///
     /// # Panics
     /// After [`DEADLINE`](crate::DEADLINE), for instance if a partition was not healed.
-    #[doc(alias = "settled")]
     pub async fn wait_until_coherent(&self) {
         let running_nodes: Vec<_> = self.nodes.iter().filter(|node| node.is_running()).collect();
         eventually("all nodes are coherent and know each other", || async {

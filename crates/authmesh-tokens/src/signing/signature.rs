@@ -5,7 +5,6 @@ use authmesh_core::jose::Algorithm;
 /// The algorithm of new signing keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
-#[doc(alias = "Signature")]
 pub enum SigningAlgorithm {
     /// ECDSA with P-256 and SHA-256: short and fast.
     #[default]

@@ -21,12 +21,7 @@ const NOW: Unix = 1_800_000_000;
 /// A check that failed, or an error of the store.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-#[doc(alias = "Broken")]
 pub struct ConformanceError(String);
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Broken = ConformanceError;
 
 impl From<StoreError> for ConformanceError {
     fn from(error: StoreError) -> Self {

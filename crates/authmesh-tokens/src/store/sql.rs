@@ -221,7 +221,6 @@ impl SqlStore {
 
     /// The timeout for a statement, including the wait for a connection. At most 10 min. Default: 5 s.
     #[must_use]
-    #[doc(alias = "patience")]
     pub fn statement_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout.min(MAX_TIMEOUT);
         self

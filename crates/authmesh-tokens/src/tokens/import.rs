@@ -48,7 +48,6 @@ pub enum ImportOutcome {
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
 #[serde(deny_unknown_fields)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "Imported")]
 pub struct ImportedKey {
     /// The SHA-256 hash of the key, in hexadecimal.
     pub sha256: String,

@@ -25,7 +25,6 @@ const MAX_UNCONFIRMED_KEY_AGE: Duration = Duration::from_secs(2 * KEY_RELOAD_INT
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "Rotated")]
 pub struct RotationOutcome {
     /// The `kid` of the replaced key.
     pub replaced: String,

@@ -100,7 +100,6 @@ impl fmt::Debug for Tokens {
 /// A token that was just issued.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
-#[doc(alias = "Issued")]
 pub struct IssuedToken {
     /// The token's ID.
     pub id: TokenId,

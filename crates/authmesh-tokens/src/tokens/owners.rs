@@ -29,7 +29,6 @@ impl Tokens {
     ///
     /// # Errors
     /// As [`Tokens::revoke`].
-    #[doc(alias = "end_all")]
     pub async fn revoke_all(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
         let revocation = self.run_to_end(CHANGE, Some(owner), |tokens| {
             let owner = owner.to_owned();

@@ -15,7 +15,6 @@ use crate::value::TokenId;
 /// What [`Tokens::secure_after_restore`] did.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
-#[doc(alias = "Restored")]
 pub struct RestoreOutcome {
     /// The number of single-use links and one-time codes that were revoked.
     pub links: u64,
@@ -26,7 +25,6 @@ pub struct RestoreOutcome {
 /// API keys that were revoked after the backup was made.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "EndedEarlier")]
 pub enum EarlierRevocation {
     /// The key with this ID.
     Key(TokenId),
@@ -52,7 +50,6 @@ impl Tokens {
     /// # Errors
     /// When this process has no key ring, the database is unavailable, or this node's clock is a minute behind. After
     /// an error, start again with `None`.
-    #[doc(alias = "restored")]
     pub async fn secure_after_restore(&self, after: Option<TokenId>) -> Result<RestoreOutcome, Error> {
         self.run_to_end("one step of securing a restored table", None, |tokens| async move {
             tokens.secure_rows(after).await
@@ -123,7 +120,6 @@ impl Tokens {
     ///
     /// # Errors
     /// As [`Tokens::revoke`].
-    #[doc(alias = "end_again")]
     pub async fn revoke_again(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
         let ended = ended.clone();
         self.run_to_end("repeated revocation of API keys", None, |tokens| async move {

@@ -19,7 +19,6 @@ pub(super) const CONFIRM_TIMEOUT: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Ended"))]
-#[doc(alias = "Ended")]
 pub struct RevokeOutcome {
     /// Number of tokens that this call revoked. Tokens that were already revoked or used up are not counted.
     pub rows: u64,
@@ -47,7 +46,6 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if there is no such token. [`Error::Unavailable`] says whether the token is already
     /// rejected.
-    #[doc(alias = "end")]
     pub async fn revoke(&self, id: TokenId) -> Result<RevokeOutcome, Error> {
         self.count_call("end", "one", self.revoke_by_id(id).await)
     }

@@ -35,7 +35,6 @@ const SCAN_PAUSE_FACTOR: u32 = 20;
 /// The target of a revocation, for [`Tokens::apply_revocations`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Revoked")]
 pub enum RevocationTarget<'a> {
     /// An API key, by its value.
     Value(&'a str),
@@ -133,7 +132,6 @@ impl Tokens {
     /// # Errors
     /// [`Refusal::Unknown`] if the table has no API key with this value. [`Error::Unavailable`] if the database or the
     /// cluster is unavailable; the nodes keep retrying in the background.
-    #[doc(alias = "end_revoked")]
     pub async fn apply_revocations(&self, target: RevocationTarget<'_>) -> Result<u64, Error> {
         Ok(self.scan_revoked(target).await?.ended)
     }

@@ -16,7 +16,6 @@ pub(super) const SCAN_TIME_LIMIT: Duration = Duration::from_secs(1);
 /// One page of unused tokens.
 #[derive(Debug, Clone, PartialEq, serde::Serialize)]
 #[non_exhaustive]
-#[doc(alias = "Unused")]
 pub struct UnusedPage {
     /// Up to 1,000 tokens. A page may be empty even if more pages follow.
     pub tokens: Vec<Record>,

@@ -140,7 +140,7 @@ async fn read_only_or_full_database_still_serves_reads() {
                 matches!(
                     refused,
                     Error::Unavailable {
-                        done: PartialEffect::REVOKED_IN_CLUSTER,
+                        done: PartialEffect::RevokedInCluster,
                         ..
                     }
                 ),

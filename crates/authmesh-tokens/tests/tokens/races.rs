@@ -196,7 +196,7 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
         matches!(
             failed,
             Error::Unavailable {
-                done: PartialEffect::REVOKED_IN_CLUSTER,
+                done: PartialEffect::RevokedInCluster,
                 ..
             }
         ),

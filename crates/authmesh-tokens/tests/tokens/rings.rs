@@ -68,7 +68,7 @@ async fn sessions_and_signatures_survive(store: SqlStore) {
     );
     tokens[0].revoke(idle.id).await.unwrap();
     assert!(!needs(2).await.is_needed());
-    assert_eq!(table.key_uses().await.unwrap().untold, 0);
+    assert_eq!(table.key_uses().await.unwrap().sessions_with_unknown_key(), 0);
 
     for (node, tokens) in tokens.iter().enumerate() {
         set(node, &[3]);

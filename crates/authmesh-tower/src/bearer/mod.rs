@@ -45,10 +45,6 @@ pub use rivals::ConflictingTokens;
 
 use crate::head::RequestHead;
 
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Rivals<'a> = ConflictingTokens<'a>;
-
 /// Where to look for a token. The `Authorization` header is always checked.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TokenSource {

@@ -15,7 +15,6 @@ const MAX_TOKENS: usize = 4;
 /// The conflicting tokens of a request for which [`find_presented`](super::find_presented) returned an error. Verify
 /// all of them, then let [`ConflictingTokens::decide`] choose.
 #[derive(Debug, Clone)]
-#[doc(alias = "Rivals")]
 pub struct ConflictingTokens<'a> {
     /// The error to return if no token can be chosen.
     conflict: CredentialError,

@@ -97,7 +97,7 @@ where
         }
         Self::Admitted {
             future: service.call(request),
-            changes: Some(admission.finish).filter(|changes| !changes.is_empty()),
+            changes: Some(admission.response_changes).filter(|changes| !changes.is_empty()),
         }
     }
 }

@@ -103,7 +103,6 @@ impl AuthLayer {
     ///
     /// # Errors
     /// If the share is not between 0 and 1.
-    #[doc(alias = "share")]
     pub fn cache_fraction(self, share: f64) -> Result<Self, PolicyError> {
         self.guard.cache_fraction(share).map(Self::from)
     }

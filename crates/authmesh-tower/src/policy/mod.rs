@@ -317,17 +317,12 @@ impl Requirement {
 
 /// What a route requires: a validated [`RoutePolicy`]. Each field is explained at the builder method that sets it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "Demands")]
 pub struct RouteRequirements {
     public: bool,
     requirements: Vec<Requirement>,
     sensitive: bool,
     max_age: Option<Duration>,
 }
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub type Demands = RouteRequirements;
 
 impl RouteRequirements {
     /// Requires only a valid token.
@@ -353,7 +348,6 @@ impl RouteRequirements {
 
     /// Whether the policy requires anything beyond a valid token.
     #[must_use]
-    #[doc(alias = "of_the_token")]
     pub const fn is_restrictive(&self) -> bool {
         !self.requirements.is_empty() || self.sensitive || self.max_age.is_some()
     }

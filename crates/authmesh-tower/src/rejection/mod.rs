@@ -36,20 +36,10 @@ use crate::possession::DPOP_NONCE;
 use crate::scopes::is_scope;
 
 /// The maximum length of a problem's `detail` message, in bytes. Longer ones are truncated.
-#[doc(alias = "MAX_DETAIL")]
 pub const MAX_DETAIL_BYTES: usize = 512;
 
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub const MAX_DETAIL: usize = MAX_DETAIL_BYTES;
-
 /// The maximum length of the scopes in a challenge, in bytes. Scopes beyond it are omitted.
-#[doc(alias = "MAX_SCOPES")]
 pub const MAX_SCOPES_BYTES: usize = 2048;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub const MAX_SCOPES: usize = MAX_SCOPES_BYTES;
 
 /// The maximum `Retry-After`: one hour. Longer ones are reduced to it.
 pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -193,7 +183,6 @@ impl Rejection {
 
     /// The token is valid, but its claims cannot be read into the handler's type: 401.
     #[must_use]
-    #[doc(alias = "unfit_claims")]
     pub fn invalid_claims() -> Self {
         Self::new(
             problems::UNFIT_CLAIMS,

@@ -41,9 +41,7 @@ impl Share {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct RolloutStats {
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub drawn: u64,
+    pub(crate) through_cache: u64,
     /// Verifications outside the share, which bypassed the cache.
     pub direct: u64,
     /// Shadow mode: cache hits that were compared with direct verification.
@@ -57,9 +55,8 @@ pub struct RolloutStats {
 impl RolloutStats {
     /// Verifications within the share, which may use the cache.
     #[must_use]
-    #[doc(alias = "drawn")]
     pub const fn through_cache(&self) -> u64 {
-        self.drawn
+        self.through_cache
     }
 }
 
@@ -128,7 +125,7 @@ impl Rollout {
     #[must_use]
     pub fn stats(&self) -> RolloutStats {
         RolloutStats {
-            drawn: self.counters.get(RolloutResult::InShare),
+            through_cache: self.counters.get(RolloutResult::InShare),
             direct: self.counters.get(RolloutResult::Direct),
             compared: self.counters.get(RolloutResult::Compared),
             differed: self.counters.get(RolloutResult::Differed),
@@ -141,7 +138,6 @@ impl Rollout {
     ///
     /// # Errors
     /// If the token is rejected or cannot be verified.
-    #[doc(alias = "answer")]
     pub async fn verify(
         &self,
         verifier: &Verifier,

@@ -21,9 +21,3 @@ mod propagation {
 
 pub(crate) use propagation::with_caller_trace;
 pub use propagation::with_remote_parent;
-
-/// The former name. Hidden, but stable.
-#[doc(hidden)]
-pub fn continued<T>(headers: &http::HeaderMap, make: impl FnOnce() -> T) -> T {
-    with_remote_parent(headers, make)
-}

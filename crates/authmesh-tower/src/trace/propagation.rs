@@ -11,7 +11,6 @@ use opentelemetry::trace::TraceContextExt as _;
 /// layer has started one.
 ///
 /// Ignores baggage, because it is unverified input.
-#[doc(alias = "continued")]
 pub fn with_remote_parent<T>(headers: &HeaderMap, make: impl FnOnce() -> T) -> T {
     let _guard = request_context(headers).attach();
     make()

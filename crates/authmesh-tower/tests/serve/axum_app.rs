@@ -97,7 +97,7 @@ async fn a_public_route_verifies_only_for_an_extractor() {
     let app = Router::new()
         .route(
             "/",
-            get(async |Extension(scope): Extension<RequestScope>| scope.stats().asked.to_string()),
+            get(async |Extension(scope): Extension<RequestScope>| scope.stats().lookups().to_string()),
         )
         .route("/who", get(who))
         .route("/must", get(async |_: Auth| "in"))
@@ -172,7 +172,7 @@ async fn all_extractors(
 ) -> String {
     assert_eq!(request.auth().unwrap().verdict.subject(), Some("alice"));
     let stats = request.extensions().get::<RequestScope>().unwrap().stats();
-    format!("{} {}", stats.asked, stats.verified)
+    format!("{} {}", stats.lookups(), stats.verified)
 }
 
 #[tokio::test]
@@ -184,7 +184,7 @@ async fn extractors_and_layers_share_one_verification() {
         .route(
             "/fresh",
             get(async |_: Fresh, _: Fresh, Extension(scope): Extension<RequestScope>| {
-                format!("{} {}", scope.stats().asked, scope.stats().verified)
+                format!("{} {}", scope.stats().lookups(), scope.stats().verified)
             }),
         )
         .layer(setup.mesh.layer().policy(read).unwrap())

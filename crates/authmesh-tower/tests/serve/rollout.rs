@@ -26,10 +26,10 @@ async fn cache_serves_only_its_share_of_requests() {
         }
         let after = setup.mesh.stats().counts;
         let stats = layer.guard().rollout().unwrap();
-        assert_eq!(stats.drawn + stats.direct, 20);
+        assert_eq!(stats.through_cache() + stats.direct, 20);
         assert!(stats.direct.abs_diff(verified) <= 1, "{share}: {stats:?}");
         assert_eq!(after.verified - before.verified, stats.direct);
-        assert_eq!(after.hits - before.hits, stats.drawn);
+        assert_eq!(after.hits - before.hits, stats.through_cache());
     }
     assert!(setup.mesh.layer().cache_fraction(1.5).is_err());
 }
@@ -47,7 +47,7 @@ async fn shadow_mode_uses_the_uncached_result() {
     }
     assert_eq!(verified() - before, 5, "each request was verified");
     let stats = layer.guard().rollout().unwrap();
-    assert_eq!((stats.drawn, stats.direct), (5, 0));
+    assert_eq!((stats.through_cache(), stats.direct), (5, 0));
     // The cache was empty for the first.
     assert_eq!((stats.compared, stats.differed), (4, 0));
 
@@ -68,7 +68,7 @@ async fn shadow_mode_refuses_tokens_of_a_removed_key() {
     setup.issuer.retire_old_keys();
     setup.mesh.refresh_keys(ISSUER).await.unwrap().unwrap();
     assert_eq!(server.get("/", &token).await.status, 401, "`share` keeps shadow mode");
-    assert_eq!(layer.guard().rollout().unwrap().drawn, 2);
+    assert_eq!(layer.guard().rollout().unwrap().through_cache(), 2);
 }
 
 /// The number of warnings about shadow mode after three requests through both layers. The token is in a cookie.

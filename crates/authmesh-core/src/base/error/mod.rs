@@ -227,7 +227,6 @@ impl VerifyError {
 
     /// Whether the issuer sent an invalid response. Waiting does not help: fix the issuer or the configuration.
     #[must_use]
-    #[doc(alias = "issuer_answered")]
     pub fn is_invalid_response(&self) -> bool {
         matches!(self, Self::CouldNotAsk { what, .. } if upstream::is_invalid_response(what))
     }

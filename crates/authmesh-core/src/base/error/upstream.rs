@@ -39,11 +39,11 @@ pub(crate) fn describe_token_error(error: UpstreamError) -> UpstreamError {
     prepend_headline(error, INVALID_TOKEN_RESPONSE)
 }
 
-/// Only an invalid response ([`UpstreamFault::INVALID_RESPONSE`]) gets a headline, and only once.
+/// Only an invalid response ([`UpstreamFault::InvalidResponse`]) gets a headline, and only once.
 fn prepend_headline(mut error: UpstreamError, headline: &str) -> UpstreamError {
     if matches!(
         error.fault,
-        UpstreamFault::INVALID_RESPONSE
+        UpstreamFault::InvalidResponse
             | UpstreamFault::RepeatedDenial
             | UpstreamFault::TokenSpecific
             | UpstreamFault::Unavailable
@@ -72,8 +72,8 @@ mod tests {
         };
         for (fault, headline, is_known) in [
             (UpstreamFault::Unreachable, ISSUER_UNAVAILABLE, false),
-            (UpstreamFault::INVALID_RESPONSE, NOT_A_JWKS, false),
-            (UpstreamFault::INVALID_RESPONSE, INVALID_JWKS, true),
+            (UpstreamFault::InvalidResponse, NOT_A_JWKS, false),
+            (UpstreamFault::InvalidResponse, INVALID_JWKS, true),
         ] {
             let message = format!("{headline}: no keys");
             let error = error(fault, if is_known { &message } else { "no keys" });

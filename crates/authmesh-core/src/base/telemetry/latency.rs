@@ -51,13 +51,11 @@ fn bucket_midpoint(bucket: usize) -> Duration {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Durations"))]
 #[serde(into = "Quantiles")]
-#[doc(alias = "Durations")]
 pub struct LatencyHistogram(Box<[u64]>);
 
 impl LatencyHistogram {
     /// How many token checks were timed.
     #[must_use]
-    #[doc(alias = "timed")]
     pub fn count(&self) -> u64 {
         self.0.iter().sum()
     }

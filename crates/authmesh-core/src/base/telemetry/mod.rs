@@ -93,9 +93,9 @@ macro_rules! counter {
 }
 
 /// Declares the atomic `Counters` and their public copy `Counts`, from lines of the form
-/// `field: "metric", "attribute" = "value";`. A field that is marked `(hot)` is a [`HotCounter`].
+/// `pub field: "metric", "attribute" = "value";`. A field that is marked `(hot)` is a [`HotCounter`].
 macro_rules! counters {
-    ($($(#[$doc:meta])* $field:ident $(($kind:tt))?: $metric:literal $(, $label:literal = $value:literal)* ;)*) => {
+    ($($(#[$doc:meta])* $visibility:vis $field:ident $(($kind:tt))?: $metric:literal $(, $label:literal = $value:literal)* ;)*) => {
         #[derive(Debug, Default)]
         pub(crate) struct Counters {
             $(pub(crate) $field: counter!($($kind)?),)*
@@ -110,7 +110,7 @@ macro_rules! counters {
         #[non_exhaustive]
         #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
         pub struct Counts {
-            $($(#[$doc])* pub $field: u64,)*
+            $($(#[$doc])* $visibility $field: u64,)*
             /// Token checks that followers answered from their own L1 caches, as they have reported to this node.
             pub follower_hits: u64,
         }
@@ -139,7 +139,7 @@ macro_rules! counters {
 
             /// All verifications, including rejections and errors.
             pub(crate) const fn answers(&self) -> u64 {
-                self.accepted() + self.refused + self.revoked + self.could_not_ask + self.blind_denied
+                self.accepted() + self.refused + self.revoked + self.upstream_unavailable + self.blind_denied
             }
 
             /// The counters as (metric name, labels, count).
@@ -152,260 +152,224 @@ macro_rules! counters {
 
 counters! {
     /// Tokens accepted from L1 (the in-process cache).
-    hits (hot): "authmesh.verify.answers", "outcome" = "hit", "level" = "l1";
+    pub hits (hot): "authmesh.verify.answers", "outcome" = "hit", "level" = "l1";
     /// Tokens accepted after a signature check or a call to the provider.
-    verified: "authmesh.verify.answers", "outcome" = "verified", "level" = "source";
+    pub verified: "authmesh.verify.answers", "outcome" = "verified", "level" = "source";
     /// The part of `verified` that bypassed the cache, in a rollout or with a maximum age of zero.
-    bypassed: "authmesh.verify.answers", "outcome" = "verified", "level" = "bypass";
+    pub bypassed: "authmesh.verify.answers", "outcome" = "verified", "level" = "bypass";
     /// Tokens accepted from L1 while the node was blind, as `when_blind` allowed.
-    blind_hits (hot): "authmesh.verify.answers", "outcome" = "blind", "level" = "l1";
+    pub blind_hits (hot): "authmesh.verify.answers", "outcome" = "blind", "level" = "l1";
     /// Tokens verified and accepted while the node was blind, as `when_blind` allowed.
-    blind_verified: "authmesh.verify.answers", "outcome" = "blind", "level" = "source";
+    pub blind_verified: "authmesh.verify.answers", "outcome" = "blind", "level" = "source";
     /// Tokens accepted from a provider's response in L2 (the shared cache in Redis).
-    l2: "authmesh.verify.answers", "outcome" = "l2", "level" = "l2";
+    pub l2: "authmesh.verify.answers", "outcome" = "l2", "level" = "l2";
     /// Tokens accepted from an expired verdict while the provider was slow or unavailable (stale-serve).
-    stale: "authmesh.verify.answers", "outcome" = "stale", "level" = "l1";
+    pub stale: "authmesh.verify.answers", "outcome" = "stale", "level" = "l1";
     /// Tokens rejected as invalid.
-    refused: "authmesh.verify.answers", "outcome" = "refused";
+    pub refused: "authmesh.verify.answers", "outcome" = "refused";
     /// Tokens rejected as revoked.
-    revoked: "authmesh.verify.answers", "outcome" = "revoked";
+    pub revoked: "authmesh.verify.answers", "outcome" = "revoked";
     /// Tokens that could not be checked because an issuer or a provider was unavailable.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    could_not_ask: "authmesh.verify.answers", "outcome" = "could_not_ask";
+    #[serde(rename = "could_not_ask")]
+    pub(crate) upstream_unavailable: "authmesh.verify.answers", "outcome" = "could_not_ask";
     /// Tokens that could not be checked because the node was blind and `when_blind` did not allow serving.
-    blind_denied: "authmesh.verify.answers", "outcome" = "blind_denied";
+    pub blind_denied: "authmesh.verify.answers", "outcome" = "blind_denied";
     /// Bound tokens with a valid proof of possession.
-    possession_proven: "authmesh.possession", "result" = "proven";
+    pub possession_proven: "authmesh.possession", "result" = "proven";
     /// Bound tokens without a valid proof, and unbound tokens where only bound tokens are accepted.
-    possession_refused: "authmesh.possession", "result" = "refused";
+    pub possession_refused: "authmesh.possession", "result" = "refused";
     /// DPoP proofs rejected as replays.
-    possession_replayed: "authmesh.possession", "result" = "replayed";
+    pub possession_replayed: "authmesh.possession", "result" = "replayed";
     /// DPoP proofs that lacked the required nonce. The node sent the client a nonce.
-    possession_nonces: "authmesh.possession", "result" = "nonce_demanded";
+    pub possession_nonces: "authmesh.possession", "result" = "nonce_demanded";
     /// DPoP proofs rejected because the replay cache was full.
-    possession_full: "authmesh.possession", "result" = "full";
+    pub possession_full: "authmesh.possession", "result" = "full";
     /// L1 entries that were evicted because they were no longer valid.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    voided: "authmesh.l1.voided";
+    #[serde(rename = "voided")]
+    pub(crate) l1_invalidated: "authmesh.l1.voided";
     /// Successful JWKS fetches.
-    key_fetches_ok: "authmesh.keys.fetches", "result" = "ok";
+    pub key_fetches_ok: "authmesh.keys.fetches", "result" = "ok";
     /// Failed JWKS fetches.
-    key_fetches_failed: "authmesh.keys.fetches", "result" = "failed";
+    pub key_fetches_failed: "authmesh.keys.fetches", "result" = "failed";
     /// JWKS fetches that were avoided because another node supplied the JWKS.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    key_sets_taken: "authmesh.keys.fetches", "result" = "shared";
+    #[serde(rename = "key_sets_taken")]
+    pub(crate) key_fetches_shared: "authmesh.keys.fetches", "result" = "shared";
     /// JWKS refreshes that were skipped because another node's fetch had just failed, or the budget was exhausted.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    key_trips_refused: "authmesh.keys.fetches", "result" = "refused";
+    #[serde(rename = "key_trips_refused")]
+    pub(crate) key_fetches_skipped: "authmesh.keys.fetches", "result" = "refused";
     /// Signing keys that were added.
-    keys_added: "authmesh.keys.changes", "change" = "added";
+    pub keys_added: "authmesh.keys.changes", "change" = "added";
     /// Signing keys that were removed or replaced.
-    keys_removed: "authmesh.keys.changes", "change" = "removed";
+    pub keys_removed: "authmesh.keys.changes", "change" = "removed";
     /// Signing keys that were rejected because they reused the `kid` of another key.
-    keys_refused: "authmesh.keys.changes", "change" = "refused";
+    pub keys_refused: "authmesh.keys.changes", "change" = "refused";
     /// Signing keys that were skipped as unusable.
-    keys_skipped: "authmesh.keys.skipped";
+    pub keys_skipped: "authmesh.keys.skipped";
     /// Issuers learned from a template.
-    issuers_learned: "authmesh.issuers", "event" = "learned";
+    pub issuers_learned: "authmesh.issuers", "event" = "learned";
     /// Issuers that were not learned because the budget was exhausted.
-    issuers_refused: "authmesh.issuers", "event" = "refused";
+    pub issuers_refused: "authmesh.issuers", "event" = "refused";
     /// Learned issuers whose first JWKS fetch failed.
-    issuers_failed: "authmesh.issuers", "event" = "failed";
+    pub issuers_failed: "authmesh.issuers", "event" = "failed";
     /// Learned issuers that were evicted to make room for other issuers.
-    issuers_evicted: "authmesh.issuers", "event" = "evicted";
+    pub issuers_evicted: "authmesh.issuers", "event" = "evicted";
     /// Calls to a provider that reported the token as active.
-    upstream_active: "authmesh.upstream.calls", "result" = "active";
+    pub upstream_active: "authmesh.upstream.calls", "result" = "active";
     /// Calls to a provider that reported the token as inactive.
-    upstream_inactive: "authmesh.upstream.calls", "result" = "inactive";
+    pub upstream_inactive: "authmesh.upstream.calls", "result" = "inactive";
     /// Calls to a provider that failed.
-    upstream_failed: "authmesh.upstream.calls", "result" = "failed";
+    pub upstream_failed: "authmesh.upstream.calls", "result" = "failed";
     /// Calls to a provider that a limit or the circuit breaker prevented.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    upstream_not_asked: "authmesh.upstream.calls", "result" = "not_asked";
+    #[serde(rename = "upstream_not_asked")]
+    pub(crate) upstream_skipped: "authmesh.upstream.calls", "result" = "not_asked";
     /// Cached provider responses that were refreshed before they expired.
-    upstream_refreshes: "authmesh.upstream.refreshes";
+    pub upstream_refreshes: "authmesh.upstream.refreshes";
     /// Rechecks that confirmed a token, with a response from the provider or from a cache.
-    rechecks_active: "authmesh.rechecks", "result" = "active";
+    pub rechecks_active: "authmesh.rechecks", "result" = "active";
     /// Rechecks that rejected a token, because the provider has reported it as inactive.
-    rechecks_inactive: "authmesh.rechecks", "result" = "inactive";
+    pub rechecks_inactive: "authmesh.rechecks", "result" = "inactive";
     /// Rechecks of tokens that the provider cannot check. These tokens passed on their signature.
-    rechecks_unsupported: "authmesh.rechecks", "result" = "unsupported";
+    pub rechecks_unsupported: "authmesh.rechecks", "result" = "unsupported";
     /// Rechecks that got no usable response.
-    rechecks_failed: "authmesh.rechecks", "result" = "failed";
+    pub rechecks_failed: "authmesh.rechecks", "result" = "failed";
     /// Statements (revocations and cache invalidations) that this node created.
-    statements_made: "authmesh.statements", "direction" = "made";
+    pub statements_made: "authmesh.statements", "direction" = "made";
     /// Statements applied from the revocation log.
-    statements_applied: "authmesh.statements", "direction" = "applied";
+    pub statements_applied: "authmesh.statements", "direction" = "applied";
     /// Logout tokens whose revocation was committed.
-    logouts: "authmesh.logouts", "outcome" = "committed";
+    pub logouts: "authmesh.logouts", "outcome" = "committed";
     /// Logout tokens whose revocation was not committed in time.
-    logouts_unconfirmed: "authmesh.logouts", "outcome" = "unconfirmed";
+    pub logouts_unconfirmed: "authmesh.logouts", "outcome" = "unconfirmed";
     /// Logout tokens that named a session although no accepted token of the issuer had a session ID.
-    logouts_without_session: "authmesh.logouts_without_session";
+    pub logouts_without_session: "authmesh.logouts_without_session";
     /// Logout tokens rejected as invalid.
-    logouts_refused: "authmesh.logouts", "outcome" = "refused";
+    pub logouts_refused: "authmesh.logouts", "outcome" = "refused";
     /// Logout tokens that failed for other reasons.
-    logouts_failed: "authmesh.logouts", "outcome" = "failed";
+    pub logouts_failed: "authmesh.logouts", "outcome" = "failed";
     /// Statements applied from gossip before they arrived through the revocation log.
-    gossip_applied: "authmesh.statements", "direction" = "heard";
+    pub gossip_applied: "authmesh.statements", "direction" = "heard";
     /// Statements that were lost. The node invalidated their channels.
-    gossip_lost: "authmesh.statements", "direction" = "lost";
+    pub gossip_lost: "authmesh.statements", "direction" = "lost";
     /// Malformed gossip messages from members.
-    gossip_malformed: "authmesh.gossip.malformed";
+    pub gossip_malformed: "authmesh.gossip.malformed";
     /// Values or statements that could not be decrypted.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    unopened: "authmesh.unopened";
+    #[serde(rename = "unopened")]
+    pub(crate) decryption_failures: "authmesh.unopened";
     /// Failed attempts to write the revocation snapshot.
-    snapshot_failures: "authmesh.snapshot.failures";
+    pub snapshot_failures: "authmesh.snapshot.failures";
     /// Pub/sub notifications that were not valid log entries of this protocol version.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    malformed_bells: "authmesh.bells.malformed";
+    #[serde(rename = "malformed_bells")]
+    pub(crate) malformed_notifications: "authmesh.bells.malformed";
     /// Times that the node read a channel's log because a pub/sub message was lost, or was over a second late.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    suspects: "authmesh.channel.events", "event" = "suspect";
+    #[serde(rename = "suspects")]
+    pub(crate) suspected_log_gaps: "authmesh.channel.events", "event" = "suspect";
     /// Times that the node adopted a new epoch of a channel's log.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    adoptions: "authmesh.channel.events", "event" = "adopted";
+    #[serde(rename = "adoptions")]
+    pub(crate) epoch_changes: "authmesh.channel.events", "event" = "adopted";
     /// Times that a channel's log was found to have lost writes.
-    lost_writes: "authmesh.channel.events", "event" = "lost_writes";
+    pub lost_writes: "authmesh.channel.events", "event" = "lost_writes";
     /// Channels whose whole L2 had to be invalidated, because Redis may have lacked invalidations.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    soiled: "authmesh.channel.events", "event" = "soiled";
+    #[serde(rename = "soiled")]
+    pub(crate) commit_queue_overflows: "authmesh.channel.events", "event" = "soiled";
     /// Generic cache reads served from L1.
-    cache_hits: "authmesh.cache.reads", "outcome" = "hit";
+    pub cache_hits: "authmesh.cache.reads", "outcome" = "hit";
     /// Generic cache reads served from L2.
-    cache_l2: "authmesh.cache.reads", "outcome" = "l2";
+    pub cache_l2: "authmesh.cache.reads", "outcome" = "l2";
     /// Generic cache reads that ran their loader.
-    cache_loads: "authmesh.cache.reads", "outcome" = "loaded";
+    pub cache_loads: "authmesh.cache.reads", "outcome" = "loaded";
     /// Loader calls that failed.
-    cache_load_failures: "authmesh.cache.reads", "outcome" = "load_failed";
+    pub cache_load_failures: "authmesh.cache.reads", "outcome" = "load_failed";
     /// Calls to L2 that failed.
-    cache_l2_failures: "authmesh.cache.reads", "outcome" = "l2_failed";
+    pub cache_l2_failures: "authmesh.cache.reads", "outcome" = "l2_failed";
     /// Rounds of consistency checks by the observer.
-    observations: "authmesh.observer.rounds";
+    pub observations: "authmesh.observer.rounds";
     /// Differences that the observer found and that disappeared within the time limit.
-    observed_in_flight: "authmesh.observer.in_flight";
+    pub observed_in_flight: "authmesh.observer.in_flight";
     /// Verdicts in L1 that would have been served although their token was revoked.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    inconsistent_marks: "authmesh.inconsistencies", "kind" = "marks";
+    #[serde(rename = "inconsistent_marks")]
+    pub(crate) inconsistent_verdicts: "authmesh.inconsistencies", "kind" = "marks";
     /// Entries with different values in L1 and L2.
-    inconsistent_level2: "authmesh.inconsistencies", "kind" = "level2";
+    pub inconsistent_level2: "authmesh.inconsistencies", "kind" = "level2";
     /// Revocations that this node or the table in Redis lacked.
-    inconsistent_table: "authmesh.inconsistencies", "kind" = "table";
+    pub inconsistent_table: "authmesh.inconsistencies", "kind" = "table";
     /// Revocations that this node or a coherent member lacked.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    inconsistent_peer_marks: "authmesh.inconsistencies", "kind" = "peer_marks";
+    #[serde(rename = "inconsistent_peer_marks")]
+    pub(crate) inconsistent_peer_revocations: "authmesh.inconsistencies", "kind" = "peer_marks";
     /// Entries with a different value on a coherent member.
-    inconsistent_peer_values: "authmesh.inconsistencies", "kind" = "peer_value";
+    pub inconsistent_peer_values: "authmesh.inconsistencies", "kind" = "peer_value";
 }
 
 impl Counts {
     /// Tokens that could not be checked because an issuer or a provider was unavailable.
     #[must_use]
-    #[doc(alias = "could_not_ask")]
     pub const fn upstream_unavailable(&self) -> u64 {
-        self.could_not_ask
+        self.upstream_unavailable
     }
 
     /// L1 entries that were evicted because they were no longer valid.
     #[must_use]
-    #[doc(alias = "voided")]
     pub const fn l1_invalidated(&self) -> u64 {
-        self.voided
+        self.l1_invalidated
     }
 
     /// JWKS fetches that were avoided because another node supplied the JWKS.
     #[must_use]
-    #[doc(alias = "key_sets_taken")]
     pub const fn key_fetches_shared(&self) -> u64 {
-        self.key_sets_taken
+        self.key_fetches_shared
     }
 
     /// JWKS refreshes that were skipped because another node's fetch had just failed, or the budget was exhausted.
     #[must_use]
-    #[doc(alias = "key_trips_refused")]
     pub const fn key_fetches_skipped(&self) -> u64 {
-        self.key_trips_refused
+        self.key_fetches_skipped
     }
 
     /// Calls to a provider that a limit or the circuit breaker prevented.
     #[must_use]
-    #[doc(alias = "upstream_not_asked")]
     pub const fn upstream_skipped(&self) -> u64 {
-        self.upstream_not_asked
+        self.upstream_skipped
     }
 
     /// Values or statements that could not be decrypted.
     #[must_use]
-    #[doc(alias = "unopened")]
     pub const fn decryption_failures(&self) -> u64 {
-        self.unopened
+        self.decryption_failures
     }
 
     /// Pub/sub notifications that were not valid log entries of this protocol version.
     #[must_use]
-    #[doc(alias = "malformed_bells")]
     pub const fn malformed_notifications(&self) -> u64 {
-        self.malformed_bells
+        self.malformed_notifications
     }
 
     /// Times that the node read a channel's log because a pub/sub message was lost, or was over a second late.
     #[must_use]
-    #[doc(alias = "suspects")]
     pub const fn suspected_log_gaps(&self) -> u64 {
-        self.suspects
+        self.suspected_log_gaps
     }
 
     /// Times that the node adopted a new epoch of a channel's log.
     #[must_use]
-    #[doc(alias = "adoptions")]
     pub const fn epoch_changes(&self) -> u64 {
-        self.adoptions
+        self.epoch_changes
     }
 
     /// Channels whose whole L2 had to be invalidated, because Redis may have lacked invalidations.
     #[must_use]
-    #[doc(alias = "soiled")]
     pub const fn commit_queue_overflows(&self) -> u64 {
-        self.soiled
+        self.commit_queue_overflows
     }
 
     /// Verdicts in L1 that would have been served although their token was revoked.
     #[must_use]
-    #[doc(alias = "inconsistent_marks")]
     pub const fn inconsistent_verdicts(&self) -> u64 {
-        self.inconsistent_marks
+        self.inconsistent_verdicts
     }
 
     /// Revocations that this node or a coherent member lacked.
     #[must_use]
-    #[doc(alias = "inconsistent_peer_marks")]
     pub const fn inconsistent_peer_revocations(&self) -> u64 {
-        self.inconsistent_peer_marks
+        self.inconsistent_peer_revocations
     }
 }
 

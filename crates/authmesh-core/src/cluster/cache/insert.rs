@@ -160,7 +160,7 @@ impl CacheState {
             }
             Some(Some(LeaseOutcome::Present | LeaseOutcome::Held(_))) => L2Write::Taken,
             Some(Some(LeaseOutcome::OnHold)) => L2Write::OnHold,
-            Some(Some(LeaseOutcome::NO_LOG)) | None => L2Write::Failed,
+            Some(Some(LeaseOutcome::NoLog)) | None => L2Write::Failed,
         };
         guard.dismiss();
         written

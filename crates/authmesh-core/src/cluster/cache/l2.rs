@@ -121,7 +121,7 @@ impl CacheState {
             L2Validity::Behind(_) => L2Lookup::Unknown,
             L2Validity::OnHold => L2Lookup::OnHold,
             L2Validity::Malformed(error) => {
-                node.counters.unopened.add();
+                node.counters.decryption_failures.add();
                 tracing::warn!(target: "authmesh::audit", %error, "a value in L2 has an unknown format; treating it as a miss");
                 L2Lookup::Nothing
             }
@@ -139,7 +139,7 @@ impl CacheState {
             return L2Validity::Outdated;
         }
 
-        self.node.counters.unopened.add();
+        self.node.counters.decryption_failures.add();
         tracing::warn!(target: "authmesh::audit", error = label_for_record_error(error), "a value in L2 cannot be decrypted; treating it as a miss");
         match error {
             // This node may not have the key yet: other nodes can still read the value.

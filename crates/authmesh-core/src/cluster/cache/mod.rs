@@ -60,7 +60,6 @@ pub use write::{WriteOptions, WriteOutcome};
 
 /// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
-#[doc(alias = "Load")]
 pub struct CacheValue<V> {
     value: V,
     lifetime: Option<Duration>,
@@ -557,7 +556,7 @@ impl CacheState {
     #[cold]
     fn evict_unless_stale(&self, entry: &Entry, now: Moment) {
         if !entry.is_usable(now) || !entry.is_current(&self.node.validity) {
-            self.node.counters.voided.add();
+            self.node.counters.l1_invalidated.add();
             self.caches.entries.invalidate(entry.state.key());
         }
     }

@@ -51,7 +51,7 @@ pub(crate) async fn cluster_namespaces(node: &Arc<Node>, caches: &Arc<Caches>) -
     let shared = Arc::new(shared_stats(node, caches));
     let members = node.list_members().await.unwrap_or_default();
     let mut reads = JoinSet::new();
-    for member in members.iter().filter(|member| !member.this) {
+    for member in members.iter().filter(|member| !member.is_this_node) {
         let shared = Arc::clone(&shared);
         let name = shared.name(member.incarnation.as_bytes());
         reads.spawn(async move { shared.read_l2::<Vec<NamespaceStats>>(&name).await });

@@ -35,7 +35,6 @@ const MAX_HOLD_ATTEMPTS: usize = 2;
 
 /// How long a write keeps nodes from caching its keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(alias = "WriteRules")]
 pub struct WriteOptions {
     hold: Duration,
     longest: Duration,
@@ -68,7 +67,6 @@ impl WriteOptions {
     /// The longest time that a write keeps its keys out of the caches. A longer write continues, but nodes may cache
     /// the keys again. Default: 60 s.
     #[must_use]
-    #[doc(alias = "longest")]
     pub fn max_hold(mut self, longest: Duration) -> Self {
         self.longest = longest;
         self
@@ -93,12 +91,9 @@ impl WriteOptions {
 
 /// The result of a write.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "Written")]
 #[must_use = "the write may have failed: check `into_result()`"]
 pub struct WriteOutcome<T> {
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub answer: T,
+    pub(crate) result: T,
     /// Whether the keys stayed uncached on all nodes during the write. If not, and this node dies just after the write,
     /// other nodes can keep old values until they expire. `false` if Redis is unavailable, if the write took longer
     /// than [`WriteOptions::max_hold`] or has no keys, or if this cache does not use Redis.
@@ -111,15 +106,14 @@ pub struct WriteOutcome<T> {
 impl<T> WriteOutcome<T> {
     /// The return value of the write. If the write failed, its error is here and is reported nowhere else.
     #[must_use]
-    #[doc(alias = "answer")]
     pub const fn result(&self) -> &T {
-        &self.answer
+        &self.result
     }
 
     /// Like [`Self::result`], but returns the value itself.
     #[must_use]
     pub fn into_result(self) -> T {
-        self.answer
+        self.result
     }
 }
 
@@ -342,7 +336,7 @@ impl SourceWriter {
             self.release_holds().await;
         }
         result.map(|answer| WriteOutcome {
-            answer,
+            result: answer,
             held: is_protected,
             committed,
         })
@@ -428,7 +422,7 @@ impl SourceWriter {
                 Some(HoldOutcome::Taken) if state != HoldState::Missing => state = HoldState::Taken,
                 Some(HoldOutcome::Renewed | HoldOutcome::Taken) => {}
                 // The key's channel has no log in Redis yet, the key has too many holds, or the call failed.
-                Some(HoldOutcome::NO_LOG | HoldOutcome::TOO_MANY_WRITERS) | None => state = HoldState::Missing,
+                Some(HoldOutcome::NoLog | HoldOutcome::TooManyWriters) | None => state = HoldState::Missing,
             }
         }
         state

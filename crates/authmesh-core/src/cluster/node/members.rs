@@ -38,19 +38,15 @@ pub struct Member {
     /// Whether the member is live: its registration changed within the last 35 s, or SWIM can reach it.
     pub live: bool,
     /// Whether the member is the node that handled this request.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub this: bool,
+    #[serde(rename = "this")]
+    pub(crate) is_this_node: bool,
     /// Whether the member is registered in Redis.
     pub registered: bool,
     /// The member's gossip address. Empty if the member does not use gossip.
     pub gossip: String,
     /// Whether SWIM can reach the member. `None` if this node does not use gossip.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub found: Option<bool>,
+    #[serde(rename = "found")]
+    pub(crate) reachable_by_gossip: Option<bool>,
     /// Whether the member is in this node's view, the set of members on which its gossip lease depends.
     pub in_view: bool,
     /// Milliseconds since this node was last known to have caught up with the member. `None` if it has no such
@@ -60,35 +56,30 @@ pub struct Member {
     pub waited_for: bool,
     /// The member's statistics. `None` if the member's version publishes none. Without Redis, only this node has
     /// statistics.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
+    #[serde(rename = "figures")]
     #[serde(serialize_with = "statistics::serialize")]
     #[cfg_attr(feature = "schemars", schemars(with = "Option<statistics::FiguresJson>"))]
-    pub figures: Option<MemberStatistics>,
+    pub(crate) statistics: Option<MemberStatistics>,
 }
 
 impl Member {
     /// Whether the member is the node that handled this request.
     #[must_use]
-    #[doc(alias = "this")]
     pub const fn is_this_node(&self) -> bool {
-        self.this
+        self.is_this_node
     }
 
     /// Whether SWIM can reach the member. `None` if this node does not use gossip.
     #[must_use]
-    #[doc(alias = "found")]
     pub const fn reachable_by_gossip(&self) -> Option<bool> {
-        self.found
+        self.reachable_by_gossip
     }
 
     /// The member's statistics. `None` if the member's version publishes none. Without Redis, only this node has
     /// statistics.
     #[must_use]
-    #[doc(alias = "figures")]
     pub const fn statistics(&self) -> Option<&MemberStatistics> {
-        self.figures.as_ref()
+        self.statistics.as_ref()
     }
 }
 
@@ -124,7 +115,7 @@ impl Node {
         let mut members = Members::default();
         for entry in entries {
             let Ok(origin) = entry.id.as_slice().try_into().map(Origin) else {
-                self.counters.unopened.add();
+                self.counters.decryption_failures.add();
                 continue;
             };
 
@@ -135,7 +126,7 @@ impl Node {
                 // A key rotation is in progress, and that node has not rewritten its record yet.
                 Err(OpenError::UnknownKey(_)) => members.sealed.push((origin, envelope_tail(&entry.sealed))),
                 _ => {
-                    self.counters.unopened.add();
+                    self.counters.decryption_failures.add();
                     members.sealed.push((origin, envelope_tail(&entry.sealed)));
                 }
             }
@@ -178,7 +169,7 @@ impl Node {
         }
         let statistics = self.all_statistics().await;
         for (origin, member) in &mut members {
-            member.figures = statistics.get(origin).copied();
+            member.statistics = statistics.get(origin).copied();
         }
 
         let mut members: Vec<Member> = members.into_values().collect();
@@ -215,14 +206,14 @@ impl Node {
             version: record.version,
             age_seconds: unchanged_for.as_secs(),
             live: unchanged_for < STALE_AFTER,
-            this: origin == self.origin,
+            is_this_node: origin == self.origin,
             registered: true,
             gossip: record.gossip,
-            found: None,
+            reachable_by_gossip: None,
             in_view: false,
             evidence_age_ms: None,
             waited_for: false,
-            figures: None,
+            statistics: None,
         }
     }
 
@@ -254,21 +245,21 @@ impl Node {
                 version,
                 age_seconds: 0,
                 live: false,
-                this: is_self,
+                is_this_node: is_self,
                 registered: false,
                 gossip: String::new(),
-                found: None,
+                reachable_by_gossip: None,
                 in_view: false,
                 evidence_age_ms: None,
                 waited_for: false,
-                figures: None,
+                statistics: None,
             });
 
             // The age of a registration counts from this node's first read, so the roll call knows better.
             let is_silent = silent.iter().any(|silent| silent.members.contains(&info));
             member.live = (member.live && !is_silent) || is_up;
             member.gossip = info.address;
-            member.found = Some(is_up);
+            member.reachable_by_gossip = Some(is_up);
             member.in_view = !is_self || own_evidence.is_some();
             member.evidence_age_ms = evidence.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
             member.waited_for = waited_for.contains(&info.origin);

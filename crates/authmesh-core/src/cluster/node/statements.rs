@@ -317,7 +317,7 @@ impl Node {
     /// commit queue. Revocations have no such fallback.
     fn invalidate_whole_channel(&self, name: &EntryName) -> SubmittedStatement {
         let channel = name.slot().channel;
-        self.counters.soiled.add();
+        self.counters.commit_queue_overflows.add();
         tracing::warn!(target: "authmesh::node::outbox", %channel, "too many statements are waiting to be committed; invalidating the whole channel instead of one entry");
         self.invalidate_channel(channel);
         SubmittedStatement::without_progress()

@@ -123,7 +123,7 @@ impl Snapshot {
         };
         if let SnapshotState::Unreadable(cause) | SnapshotState::Foreign(cause) = &state {
             // Counts data that could not be decrypted.
-            node.counters.unopened.add();
+            node.counters.decryption_failures.add();
             tracing::error!(target: "authmesh::audit", marks = count, "{cause}");
         }
         state

@@ -305,7 +305,6 @@ impl Builder {
     }
 
     /// Like [`Builder::join`], with a separate adapter for each trait, for instance to inject faults.
-    #[doc(alias = "join_through")]
     pub fn join_with_adapters(
         mut self,
         log: Arc<dyn Log>,
@@ -422,7 +421,6 @@ impl Builder {
     }
 
     /// Timing settings for reading the revocation log. Default: [`LogReaderConfig::default`].
-    #[doc(alias = "follower")]
     pub fn log_reader(mut self, log_reader: LogReaderConfig) -> Self {
         self.node.log_reader = log_reader;
         self
@@ -452,7 +450,6 @@ impl Builder {
     /// The node creates no more revocations once the cluster has this many, except those of clients, signing keys and
     /// issuers. [Invalidated tags](crate::Cache::invalidate_tag) have a separate limit of the same size.
     /// Default: 1,000,000.
-    #[doc(alias = "mark_cap")]
     pub fn max_revocations(mut self, cap: usize) -> Self {
         self.node.max_revocations = cap;
         self

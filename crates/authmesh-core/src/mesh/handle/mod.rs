@@ -194,7 +194,6 @@ impl AuthMesh {
     /// since its start. For example, revoking an e-mail address has no effect if `sub` is a UUID. `None` means no
     /// warning. The result is only advice: it never prevents a revocation.
     #[must_use]
-    #[doc(alias = "doubt")]
     pub fn revocation_warning(&self, target: &Target) -> Option<RevocationWarning> {
         target.id_warning(&self.0.revoker)
     }
@@ -241,14 +240,12 @@ impl AuthMesh {
     /// A page of the revocations in effect. A revocation that exists from the first page to the last appears on exactly
     /// one page.
     #[must_use]
-    #[doc(alias = "marks")]
     pub fn revocations(&self, query: RevocationQuery) -> RevocationPage {
         self.0.revoker.revocations(query)
     }
 
     /// The newest active revocations, newest first. At most 1,000.
     #[must_use]
-    #[doc(alias = "newest_marks")]
     pub fn newest_revocations(&self, limit: usize) -> Vec<RevocationInfo> {
         self.0.revoker.newest(limit)
     }
@@ -258,7 +255,6 @@ impl AuthMesh {
     ///
     /// # Errors
     /// When the issuer is unknown, or a value or token is invalid.
-    #[doc(alias = "explain_marks")]
     pub async fn revocations_for(&self, target: impl Into<Target>) -> Result<Vec<RevocationInfo>, RevokeError> {
         self.0.revoker.revocations_against(target.into()).await
     }
@@ -562,7 +558,6 @@ impl AuthMesh {
     /// Whether a restart of this node loses its revocations: it has no Redis, no gossip and no
     /// [`snapshot`](crate::Builder::snapshot) that it can write.
     #[must_use]
-    #[doc(alias = "forgets_at_restart")]
     pub fn loses_revocations_on_restart(&self) -> bool {
         self.node().loses_revocations_on_restart()
     }

@@ -64,15 +64,11 @@ pub struct Stats {
     /// The latency of token checks.
     pub latency: Latency,
     /// The number of revocations in effect.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub marks: usize,
+    #[serde(rename = "marks")]
+    pub(crate) revocations: usize,
     /// The number of revocations at which the node stops creating new ones.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub mark_cap: usize,
+    #[serde(rename = "mark_cap")]
+    pub(crate) max_revocations: usize,
     /// Number of cache tags and namespaces that were invalidated within about a day. They do not count as revocations.
     pub invalidated_tags: usize,
     /// When the last revocation by a claim or by two values expires. Until then, nodes whose version does not support
@@ -93,16 +89,14 @@ pub struct Stats {
 impl Stats {
     /// The number of revocations in effect.
     #[must_use]
-    #[doc(alias = "marks")]
     pub const fn revocations(&self) -> usize {
-        self.marks
+        self.revocations
     }
 
     /// The limit that [`Builder::max_revocations`](crate::Builder::max_revocations) has set.
     #[must_use]
-    #[doc(alias = "mark_cap")]
     pub const fn max_revocations(&self) -> usize {
-        self.mark_cap
+        self.max_revocations
     }
 }
 
@@ -128,10 +122,8 @@ pub struct Health {
     pub ready: bool,
     /// The current error with Redis, with loading the revocations or with the clock. `None` if there is no such error.
     /// `problems` is more complete.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) current_error: Option<String>,
     /// Whether the node uses Redis and can reach it.
     pub redis: RedisHealth,
     /// Counts of the token checks since the node started.
@@ -150,9 +142,8 @@ impl Health {
     /// The current error with Redis, with loading the revocations or with the clock. `None` if there is no such error.
     /// `problems` is more complete.
     #[must_use]
-    #[doc(alias = "trouble")]
     pub fn current_error(&self) -> Option<&str> {
-        self.trouble.as_deref()
+        self.current_error.as_deref()
     }
 }
 
@@ -186,7 +177,6 @@ pub struct Validations {
 impl Validations {
     /// The share of accepted tokens, from 0 to 1.
     #[must_use]
-    #[doc(alias = "share")]
     pub fn success_rate(&self) -> Option<f64> {
         (self.total > 0).then(|| self.successful as f64 / self.total as f64)
     }
@@ -260,9 +250,9 @@ impl AuthMesh {
             verdict_age_limit: self.verdict_age_limit(),
             follower_age_limit: ControlScopes::new(self.node()).age_limit(self.node()),
             latency: shared.latencies.read(),
-            marks: revocations,
+            revocations,
             claim_revocations_until,
-            mark_cap: revocation_cap,
+            max_revocations: revocation_cap,
             invalidated_tags,
             outbox: uncommitted,
             clock_ahead_seconds: node.clock_ahead(),
@@ -320,7 +310,7 @@ impl AuthMesh {
                 (None, true) => RedisHealth::Connected,
                 (Some(_), true) => RedisHealth::Unavailable,
             },
-            trouble: error,
+            current_error: error,
             validations: Validations {
                 total: counts.answers(),
                 successful: counts.accepted(),

@@ -20,8 +20,8 @@ const COUNTERS: [AdapterCounter; 3] = [
         "result",
         &[
             ("sent", |counts| counts.datagrams_sent),
-            ("taken", |counts| counts.datagrams_taken),
-            ("unopened", |counts| counts.unopened),
+            ("taken", |counts| counts.datagrams_accepted),
+            ("unopened", |counts| counts.decryption_failures),
             ("replayed", |counts| counts.replayed),
             ("limited", |counts| counts.limited),
             ("malformed", |counts| counts.malformed),
@@ -42,7 +42,7 @@ const COUNTERS: [AdapterCounter; 3] = [
         "direction",
         &[
             ("opened", |counts| counts.streams_opened),
-            ("taken", |counts| counts.streams_taken),
+            ("taken", |counts| counts.streams_accepted),
         ],
     ),
 ];
@@ -61,9 +61,9 @@ const GAUGES: [(&str, ReadGauge); 9] = [
     ("authmesh.gossip.redis_proof.age", |_, health| {
         health.redis_proof_age_seconds.map(|age| age as f64)
     }),
-    ("authmesh.gossip.ring", |stats, _| Some(stats.ring as f64)),
+    ("authmesh.gossip.ring", |stats, _| Some(stats.recent_statements as f64)),
     ("authmesh.gossip.unpositioned", |stats, _| {
-        Some(stats.unpositioned as f64)
+        Some(stats.invalidations_ahead_of_log as f64)
     }),
     ("authmesh.gossip.lease_by_redis", |_, health| {
         Some(f64::from(health.coherent_by_redis))

@@ -291,7 +291,7 @@ fn register_upstreams(meter: &Meter, node: &Arc<Node>, upstreams: Box<[Weak<Upst
                     KeyValue::new("node", node.clone()),
                     KeyValue::new("issuer", status.issuer),
                 ];
-                observer.observe(u64::from(status.open), &labels);
+                observer.observe(u64::from(status.circuit_open), &labels);
             }
         })
         .build();

@@ -230,7 +230,7 @@ impl MemberMismatch {
         let wall = node.now().wall;
         let (kind, what, name, channel, age) = match &self.difference {
             Difference::Revocation(missing) => (
-                Inconsistency::PEER_REVOCATIONS,
+                Inconsistency::PeerRevocations,
                 match missing.missing_at {
                     MissingAt::OtherNode => "a member lacks a revocation that this node has, but claims to be coherent",
                     MissingAt::ThisNode => "this node lacks a revocation that a member has, but claims to be coherent",

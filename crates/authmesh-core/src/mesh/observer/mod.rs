@@ -31,7 +31,6 @@ pub(crate) use responder::ObserverResponder;
 /// Settings for one round of consistency checks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Observation")]
 pub struct ObserveOptions {
     /// How many verdicts to sample, and how many entries of your own cached data. At most 1,000. Default: 100.
     pub sample: usize,

@@ -17,35 +17,37 @@ pub(super) const MAX_TRACKED: usize = 200;
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub enum Inconsistency {
     /// L1 would serve a verdict although this node has a revocation of the token. This must never happen.
-    Marks,
+    #[serde(rename = "marks")]
+    RevokedVerdict,
     /// L1 and L2 have different valid values for the same key.
     Level2,
     /// Redis lacks a revocation that this node has, or has a revocation that this node lacks.
     Table,
     /// A coherent member lacks a revocation that this node has, or has a revocation that this node lacks.
-    PeerMarks,
+    #[serde(rename = "peer_marks")]
+    PeerRevocations,
     /// A coherent member's L1 has a different value for the same key.
     PeerValue,
 }
 
 impl Inconsistency {
-    /// Another name for [`Self::Marks`].
-    pub const REVOKED_VERDICT: Self = Self::Marks;
-
-    /// Another name for [`Self::PeerMarks`].
-    pub const PEER_REVOCATIONS: Self = Self::PeerMarks;
-
     /// All kinds.
-    pub const ALL: [Self; 5] = [Self::Marks, Self::Level2, Self::Table, Self::PeerMarks, Self::PeerValue];
+    pub const ALL: [Self; 5] = [
+        Self::RevokedVerdict,
+        Self::Level2,
+        Self::Table,
+        Self::PeerRevocations,
+        Self::PeerValue,
+    ];
 
     /// The label for reports, logs and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Marks => "marks",
+            Self::RevokedVerdict => "marks",
             Self::Level2 => "level2",
             Self::Table => "table",
-            Self::PeerMarks => "peer_marks",
+            Self::PeerRevocations => "peer_marks",
             Self::PeerValue => "peer_value",
         }
     }
@@ -65,7 +67,6 @@ impl fmt::Display for Inconsistency {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Report"))]
-#[doc(alias = "Report")]
 pub struct ConsistencyReport {
     /// The node that ran the round.
     pub node: String,
@@ -83,10 +84,8 @@ pub struct ConsistencyReport {
     /// Number of differences that disappeared in time, because an invalidation or a value was still in transit.
     pub in_flight: u64,
     /// Number of comparisons that failed because Redis or a member was unavailable, or because the member was blind.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub could_not_ask: u64,
+    #[serde(rename = "could_not_ask")]
+    pub(crate) failed_comparisons: u64,
     /// Number of inconsistencies of all kinds. There may be more, because a round rechecks at most 1,000 differences.
     pub inconsistent: u64,
     /// Age of the oldest inconsistency, in seconds. `None` if there is no inconsistency.
@@ -98,9 +97,8 @@ pub struct ConsistencyReport {
 impl ConsistencyReport {
     /// Number of comparisons that failed because Redis or a member was unavailable, or because the member was blind.
     #[must_use]
-    #[doc(alias = "could_not_ask")]
     pub const fn failed_comparisons(&self) -> u64 {
-        self.could_not_ask
+        self.failed_comparisons
     }
 }
 
@@ -108,7 +106,6 @@ impl ConsistencyReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "Checked")]
 pub struct ComparisonCounts {
     /// Verdicts in L1 that were checked against the revocations.
     pub verdicts: u64,
@@ -144,7 +141,6 @@ pub struct Findings {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "Explained")]
 pub struct InconsistencyDetail {
     /// What is wrong.
     pub what: String,

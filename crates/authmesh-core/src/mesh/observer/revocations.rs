@@ -71,7 +71,7 @@ impl MissedRevocation {
         let token_scope = scopes().find(|(kind, _)| *kind == ScopeKind::Token);
         let scope = revoked_scope.or(token_scope).map(|(_, scope)| scope);
         LastingDifference {
-            kind: Inconsistency::REVOKED_VERDICT,
+            kind: Inconsistency::RevokedVerdict,
             explained: InconsistencyDetail {
                 what: format!(
                     "L1 would serve a verdict although a revocation on this node ({}) covers it",

@@ -129,7 +129,7 @@ impl Observer {
             coherent,
             checked,
             in_flight,
-            could_not_ask: failure_count,
+            failed_comparisons: failure_count,
             inconsistent: findings.len() as u64,
             oldest_seconds,
             found: groups,
@@ -141,10 +141,10 @@ impl Observer {
         let counters = &self.shared.node.counters;
         for LastingDifference { kind, explained } in findings {
             let counter = match *kind {
-                Inconsistency::REVOKED_VERDICT => &counters.inconsistent_marks,
+                Inconsistency::RevokedVerdict => &counters.inconsistent_verdicts,
                 Inconsistency::Level2 => &counters.inconsistent_level2,
                 Inconsistency::Table => &counters.inconsistent_table,
-                Inconsistency::PEER_REVOCATIONS => &counters.inconsistent_peer_marks,
+                Inconsistency::PeerRevocations => &counters.inconsistent_peer_revocations,
                 Inconsistency::PeerValue => &counters.inconsistent_peer_values,
             };
             counter.add();

@@ -145,7 +145,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     );
 
     let report = site.observe(full_observation().channels(0)).await.unwrap();
-    let first = only_finding(&report, Inconsistency::REVOKED_VERDICT);
+    let first = only_finding(&report, Inconsistency::RevokedVerdict);
     assert_eq!(report.checked.verdicts, 1);
     assert!(first.age_seconds >= 30);
     assert!(first.what.contains("subject"));
@@ -154,7 +154,7 @@ async fn a_served_verdict_that_is_revoked_is_found() {
     for secret in ["alice", "somebody", "something", token.as_str()] {
         assert!(!json.contains(secret), "{json}");
     }
-    assert_eq!(site.stats().counts.inconsistent_marks, 1);
+    assert_eq!(site.stats().counts.inconsistent_verdicts, 1);
     assert_eq!(site.0.observer.oldest_seconds(), report.oldest_seconds.unwrap());
 
     // The next revocation makes hits check them again.

@@ -230,7 +230,6 @@ impl CommitState {
 /// target that is a token is verified first, which may wait for keys. Dropping the future before then has no effect.
 #[must_use = "a revocation does nothing until it is awaited"]
 #[derive(Debug)]
-#[doc(alias = "Revocation")]
 pub struct PendingRevocation<'a> {
     revoker: &'a Revoker,
     order: RevocationRequest,

@@ -18,7 +18,6 @@ use crate::base::error::RevokeError;
 /// One revocation of a batch: a target with its options. Any target can be converted into a request. See
 /// [`AuthMesh::revoke_all`](crate::AuthMesh::revoke_all).
 #[derive(Debug, Clone)]
-#[doc(alias = "RevocationOrder")]
 pub struct RevocationRequest {
     pub(super) target: Target,
     pub(crate) by: Option<String>,

@@ -28,7 +28,6 @@ const MAX_SCANNED: usize = 16_384;
 /// The ID of a revocation: its scope in 32 hex digits. An exception ([`RevocationInfo::except`]) adds `-` and 32 more
 /// digits. A second scope that tokens must also match ([`RevocationInfo::only`]) adds `.` and 32 more digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[doc(alias = "MarkId")]
 pub struct RevocationId(pub(super) RevocationKey);
 
 impl RevocationId {
@@ -40,7 +39,6 @@ impl RevocationId {
 /// The string is not a valid revocation ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a revocation ID is 32 hexadecimal digits, or two groups of 32 separated by a hyphen or a dot")]
-#[doc(alias = "BadMarkId")]
 pub struct ParseRevocationIdError;
 
 impl fmt::Display for RevocationId {
@@ -92,7 +90,6 @@ pub(super) fn kinds(with_tags: bool) -> Vec<&'static str> {
 
 /// Which revocations to list.
 #[derive(Debug, Clone, Copy, Default)]
-#[doc(alias = "MarkQuery")]
 pub struct RevocationQuery {
     /// Lists only this kind. Default: all kinds that revoke tokens. [`ScopeKind::Tag`] lists tag invalidations, and
     /// [`ScopeKind::KeySet`] lists the announcements of new JWKS versions.
@@ -106,11 +103,9 @@ pub struct RevocationQuery {
 /// A page of revocations, in an order that does not change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
-#[doc(alias = "MarkPage")]
 pub struct RevocationPage {
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub marks: Vec<RevocationInfo>,
+    #[serde(rename = "marks")]
+    pub(crate) revocations: Vec<RevocationInfo>,
     /// [`RevocationQuery::after`] for the next page; `None` on the last one.
     pub next: Option<RevocationId>,
 }
@@ -118,9 +113,8 @@ pub struct RevocationPage {
 impl RevocationPage {
     /// The revocations. There may be fewer than the limit, or none, although more follow.
     #[must_use]
-    #[doc(alias = "marks")]
     pub fn revocations(&self) -> &[RevocationInfo] {
-        &self.marks
+        &self.revocations
     }
 }
 
@@ -128,7 +122,6 @@ impl RevocationPage {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(rename = "Mark"))]
-#[doc(alias = "MarkInfo")]
 pub struct RevocationInfo {
     /// The revocation's ID.
     #[cfg_attr(feature = "schemars", schemars(with = "String"))]
@@ -219,7 +212,7 @@ impl Revoker {
             .map(RevocationInfo::from)
             .collect();
         RevocationPage {
-            marks,
+            revocations: marks,
             next: page.next.map(RevocationId),
         }
     }

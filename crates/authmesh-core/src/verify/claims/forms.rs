@@ -25,7 +25,6 @@ const MAX_PREFIX_BYTES: usize = 24;
 /// [`AuthMesh::revocation_warning`](crate::AuthMesh::revocation_warning).
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "Doubt")]
 pub enum RevocationWarning {
     /// This node has accepted no token of the issuer yet.
     NotKnownYet,

@@ -242,7 +242,7 @@ impl Upstream {
 /// Returns the response's claims, which must be a JSON object of limited size.
 fn validate_claims(token: &ActiveToken) -> Result<String, UpstreamError> {
     let error = |fault, what: &str| UpstreamError::new(fault, format!("the response is invalid: {what}"));
-    let invalid = |what: &str| error(UpstreamFault::INVALID_RESPONSE, what);
+    let invalid = |what: &str| error(UpstreamFault::InvalidResponse, what);
     if token.claims.len() > limits::PROVIDER_RESPONSE {
         return Err(error(UpstreamFault::TokenSpecific, "it is larger than 64 KiB"));
     }
@@ -318,7 +318,7 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
             Err(rejection) => rejection,
         };
 
-        node.counters.upstream_not_asked.add();
+        node.counters.upstream_skipped.add();
         Err(match rejection {
             GateError::Full => {
                 let cause = "too many concurrent calls to the provider";

@@ -96,15 +96,11 @@ pub struct UpstreamStatus {
     /// Number of failed calls since the last successful call.
     pub failures: u32,
     /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub open: bool,
+    #[serde(rename = "open")]
+    pub(crate) circuit_open: bool,
     /// The most recent error.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
     /// Whether the provider reports every token as inactive, which suggests a wrong setup. The most recent error then
     /// says what to check.
     pub all_inactive: bool,
@@ -113,16 +109,14 @@ pub struct UpstreamStatus {
 impl UpstreamStatus {
     /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
     #[must_use]
-    #[doc(alias = "open")]
     pub const fn circuit_open(&self) -> bool {
-        self.open
+        self.circuit_open
     }
 
     /// The most recent error.
     #[must_use]
-    #[doc(alias = "trouble")]
     pub fn last_error(&self) -> Option<&str> {
-        self.trouble.as_deref()
+        self.last_error.as_deref()
     }
 }
 
@@ -201,9 +195,9 @@ impl Upstream {
         UpstreamStatus {
             issuer: self.issuer().to_owned(),
             failures,
-            open,
+            circuit_open: open,
             all_inactive: diagnosis.is_some(),
-            trouble: last_error.or(diagnosis),
+            last_error: last_error.or(diagnosis),
         }
     }
 

@@ -162,9 +162,8 @@ impl Issuer {
 
     fn last_error(&self) -> UpstreamError {
         let error = self.last_error.lock().clone();
-        error.unwrap_or_else(|| {
-            UpstreamError::new(UpstreamFault::INVALID_RESPONSE, "the issuer returned no usable JWKS")
-        })
+        error
+            .unwrap_or_else(|| UpstreamError::new(UpstreamFault::InvalidResponse, "the issuer returned no usable JWKS"))
     }
 
     pub(crate) fn trusted_keys(&self, now: Moment) -> Option<Arc<Keys>> {

@@ -33,10 +33,8 @@ pub struct IssuerStatus {
     /// Whether the circuit breaker is open. After repeated failures, the node sends the issuer only test calls.
     pub circuit_open: bool,
     /// The most recent error.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
     /// The issuer template from which the node learned this issuer. `None` if the issuer is configured directly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub template: Option<String>,
@@ -48,9 +46,8 @@ pub struct IssuerStatus {
 impl IssuerStatus {
     /// The most recent error.
     #[must_use]
-    #[doc(alias = "trouble")]
     pub fn last_error(&self) -> Option<&str> {
-        self.trouble.as_deref()
+        self.last_error.as_deref()
     }
 }
 
@@ -80,7 +77,7 @@ impl Issuer {
             trusted_seconds: self.trusted_until().since(now).as_secs(),
             failures: machine.failures(),
             circuit_open: machine.is_breaker_open(),
-            trouble: self.last_error.lock().as_ref().map(|error| error.what.clone()),
+            last_error: self.last_error.lock().as_ref().map(|error| error.what.clone()),
             template: self.learned.as_ref().map(|learned| learned.template_name.to_string()),
             on_trial: self.on_trial(),
         }

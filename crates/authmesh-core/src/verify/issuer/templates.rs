@@ -77,7 +77,6 @@ impl IssuerTemplate {
     /// The maximum number of learned issuers, 8 to 4,096. A sixteenth of the slots, and at least one, is reserved for
     /// issuers that have had no valid token yet. Default: 256.
     #[must_use]
-    #[doc(alias = "most")]
     pub fn max_issuers(mut self, issuers: usize) -> Self {
         self.max_issuers = issuers;
         self
@@ -86,7 +85,6 @@ impl IssuerTemplate {
     /// Rate-limits JWKS fetches for issuers that have had no valid token yet: `burst` fetches, and one more per
     /// `period`. An issuer's first valid token refunds one fetch. Default: 10, and 10 s.
     #[must_use]
-    #[doc(alias = "first_fetches")]
     pub fn first_fetch_limit(mut self, burst: u32, period: Duration) -> Self {
         self.burst = burst;
         self.period = period;
@@ -95,7 +93,6 @@ impl IssuerTemplate {
 
     /// How long to wait after a failed first fetch of an issuer. Default: 30 s.
     #[must_use]
-    #[doc(alias = "failed_for")]
     pub fn retry_delay(mut self, time: Duration) -> Self {
         self.failure_delay = time;
         self

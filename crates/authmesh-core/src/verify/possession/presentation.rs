@@ -95,7 +95,6 @@ impl<'a> RequestUri<'a> {
     /// Adds the prefix of the path that a proxy or a router has removed, such as `/v1` or `/v1/`. Does not change an
     /// absolute URI.
     #[must_use]
-    #[doc(alias = "below")]
     pub const fn with_path_prefix(mut self, path: &'a str) -> Self {
         if let UriParts::Split { prefix, .. } = &mut self.0 {
             *prefix = path;
@@ -183,7 +182,6 @@ impl<'a> Presentation<'a> {
 
     /// Lets several components check the same proof within one request. Default: the proof is accepted only once.
     #[must_use]
-    #[doc(alias = "within")]
     pub const fn request_proof(mut self, request: &'a RequestProof) -> Self {
         self.used_proof = Some(request);
         self

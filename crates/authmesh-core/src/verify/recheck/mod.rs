@@ -72,15 +72,11 @@ pub struct RecheckStatus {
     /// Number of failed calls since the last successful call.
     pub failures: u32,
     /// Whether the circuit breaker is open. While it is, signatures decide, and sensitive routes return 503.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub open: bool,
+    #[serde(rename = "open")]
+    pub(crate) circuit_open: bool,
     /// The most recent error.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
     /// Whether the provider reports every token as inactive, which suggests a wrong setup. The most recent error then
     /// says what to check.
     pub all_inactive: bool,
@@ -89,16 +85,14 @@ pub struct RecheckStatus {
 impl RecheckStatus {
     /// Whether the circuit breaker is open. While it is, signatures decide, and sensitive routes return 503.
     #[must_use]
-    #[doc(alias = "open")]
     pub const fn circuit_open(&self) -> bool {
-        self.open
+        self.circuit_open
     }
 
     /// The most recent error.
     #[must_use]
-    #[doc(alias = "trouble")]
     pub fn last_error(&self) -> Option<&str> {
-        self.trouble.as_deref()
+        self.last_error.as_deref()
     }
 }
 
@@ -183,8 +177,8 @@ impl Rechecker {
             lag_seconds: self.lag.seconds(now),
             unsupported: self.unsupported.load(Ordering::Relaxed),
             failures: upstream.failures,
-            open: upstream.open,
-            trouble: upstream.trouble,
+            circuit_open: upstream.circuit_open,
+            last_error: upstream.last_error,
             all_inactive: upstream.all_inactive,
         }
     }

@@ -19,7 +19,6 @@ const MIN_SLEEP: Duration = Duration::from_millis(5);
 /// Why a verdict is not valid any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-#[doc(alias = "Ended")]
 pub enum EndReason {
     /// The token was revoked.
     Revoked(ScopeKind),
@@ -43,7 +42,6 @@ pub enum EndReason {
 impl EndReason {
     /// Whether the token itself is invalid. If not, the client can reconnect with the same token.
     #[must_use]
-    #[doc(alias = "is_verdict")]
     pub const fn is_token_invalid(self) -> bool {
         matches!(self, Self::Revoked(_) | Self::Expired | Self::KeyGone | Self::Inactive)
     }
@@ -163,7 +161,6 @@ impl Verdict {
 
     /// Why the verdict is no longer valid, or `None` if it still is. The non-waiting form of [`Verdict::revoked_when`].
     #[must_use]
-    #[doc(alias = "ended_now")]
     pub fn end_reason(&self, rule: WhenBlind) -> Option<EndReason> {
         match self.node() {
             Some(node) => self.check_validity(&node, rule).err(),

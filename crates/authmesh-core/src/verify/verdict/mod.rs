@@ -49,7 +49,6 @@ pub(crate) enum Basis {
 /// What a verdict is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
-#[doc(alias = "VouchedBy")]
 pub enum VerifiedBy<'a> {
     /// A signature, verified here.
     Key {
@@ -246,7 +245,6 @@ impl Verdict {
 
     /// What the verdict is based on.
     #[must_use]
-    #[doc(alias = "vouched_by")]
     pub fn verified_by(&self) -> VerifiedBy<'_> {
         match &self.basis {
             Basis::Key { signer, .. } => VerifiedBy::Key {
@@ -349,7 +347,6 @@ impl fmt::Display for Outcome {
 
 /// A verdict, and how it was reached.
 #[derive(Debug, Clone)]
-#[doc(alias = "Answer")]
 pub struct Verification {
     /// The verdict.
     pub verdict: Arc<Verdict>,

@@ -121,44 +121,35 @@ pub struct ExplainedBinding {
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
 pub struct ExplainedProvider {
     /// Age of the provider's response about the token, in seconds, if this node has that response.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub asked_seconds_ago: Option<u64>,
+    #[serde(rename = "asked_seconds_ago")]
+    pub(crate) response_age_seconds: Option<u64>,
     /// Number of failed calls since the last successful call.
     pub failures: u32,
     /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub open: bool,
+    #[serde(rename = "open")]
+    pub(crate) circuit_open: bool,
     /// The most recent error, or what to check if the provider reports every token as inactive.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub trouble: Option<String>,
+    #[serde(rename = "trouble")]
+    pub(crate) last_error: Option<String>,
 }
 
 impl ExplainedProvider {
     /// Age of the provider's response about the token, in seconds, if this node has that response.
     #[must_use]
-    #[doc(alias = "asked_seconds_ago")]
     pub const fn response_age_seconds(&self) -> Option<u64> {
-        self.asked_seconds_ago
+        self.response_age_seconds
     }
 
     /// Whether the circuit breaker is open. While it is, the node sends the provider only one test call at a time.
     #[must_use]
-    #[doc(alias = "open")]
     pub const fn circuit_open(&self) -> bool {
-        self.open
+        self.circuit_open
     }
 
     /// The most recent error, or what to check if the provider reports every token as inactive.
     #[must_use]
-    #[doc(alias = "trouble")]
     pub fn last_error(&self) -> Option<&str> {
-        self.trouble.as_deref()
+        self.last_error.as_deref()
     }
 }
 
@@ -177,7 +168,6 @@ pub struct ExplainedTime {
 /// The revocation that covers a token.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-#[doc(alias = "ExplainedMark")]
 pub struct ExplainedRevocation {
     /// The kind of scope that was revoked: token, jti, session, subject, client, key, issuer or claim.
     pub scope: &'static str,
@@ -308,7 +298,7 @@ impl Verifier {
         }
 
         explanation.provider = Some(ExplainedProvider {
-            asked_seconds_ago: match &response {
+            response_age_seconds: match &response {
                 Some(response) => Some(now.boot.since(response.called_at(now)).as_secs()),
                 None if is_inactive => {
                     // Inactive tokens have their own cache. Without an entry there, the provider was called just now.
@@ -318,8 +308,8 @@ impl Verifier {
                 None => explanation.age_seconds,
             },
             failures: status.failures,
-            open: status.open,
-            trouble: status.trouble,
+            circuit_open: status.circuit_open,
+            last_error: status.last_error,
         });
 
         let times = match (verdict, &response) {

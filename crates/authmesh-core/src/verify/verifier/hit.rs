@@ -18,7 +18,7 @@ impl Verifier {
     /// # Errors
     /// As [`Verifier::try_hit_presented`].
     ///
-    /// For middleware. Hidden, but stable.
+    /// For middleware.
     #[doc(hidden)]
     pub fn try_keep_presented(
         &self,
@@ -176,7 +176,7 @@ impl Verifier {
 
     #[cold]
     fn evict_invalid(&self, entry: &Arc<VerdictEntry>, why: &'static str) {
-        self.shared.node.counters.voided.add();
+        self.shared.node.counters.l1_invalidated.add();
         self.shared.verdicts.invalidate(entry.state().key());
         tracing::debug!(target: TARGET, issuer = entry.verdict.issuer(), why, "a cached verdict is no longer valid");
     }

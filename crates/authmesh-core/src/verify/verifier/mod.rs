@@ -239,7 +239,6 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Verifier::verify`].
-    #[doc(alias = "answer")]
     pub async fn verify_detailed(&self, token: impl AsRef<[u8]>) -> Result<Verification, VerifyError> {
         self.verify_with_proof(&Presentation::bearer(&token)).await
     }
@@ -251,7 +250,6 @@ impl Verifier {
     ///
     /// # Errors
     /// As [`Verifier::verify`].
-    #[doc(alias = "answer_presented")]
     pub async fn verify_with_proof(&self, presentation: &Presentation<'_>) -> Result<Verification, VerifyError> {
         if let Some(result) = self.try_hit_presented(presentation) {
             return result;
@@ -306,7 +304,7 @@ impl Verifier {
     /// # Errors
     /// As [`Verifier::try_hit`], and those about the proof.
     ///
-    /// For middleware. Hidden, but stable.
+    /// For middleware.
     #[doc(hidden)]
     pub fn try_hit_presented(&self, presentation: &Presentation<'_>) -> Option<Result<Verification, VerifyError>> {
         self.instrument_hit(|| self.hit_presented(presentation))

@@ -21,7 +21,6 @@ const SAME_REQUEST_WINDOW: Duration = Duration::from_secs(1);
 ///
 /// [`Verifier::recall`] and [`RetainedVerification::check_again`] check it again at each use.
 #[derive(Clone)]
-#[doc(alias = "Kept")]
 pub struct RetainedVerification {
     verification: Verification,
     /// The token's key in L1.
@@ -43,7 +42,6 @@ impl fmt::Debug for RetainedVerification {
 impl RetainedVerification {
     /// The original result, without a new check.
     #[must_use]
-    #[doc(alias = "answer")]
     pub const fn verification(&self) -> &Verification {
         &self.verification
     }
@@ -56,7 +54,6 @@ impl RetainedVerification {
     ///
     /// # Errors
     /// The error that [`Verifier::verify`] would return now, as far as this node knows without any I/O.
-    #[doc(alias = "judge")]
     pub fn check_again(&self) -> Result<Verification, VerifyError> {
         self.revalidate(self.verification.clone())
     }
@@ -110,7 +107,6 @@ impl RetainedVerification {
 impl Verification {
     /// Why the verdict is no longer valid, or `None` if it still is. Like [`Verification::revoked`], but does not wait.
     #[must_use]
-    #[doc(alias = "ended_now")]
     pub fn end_reason(&self) -> Option<EndReason> {
         self.verdict.end_reason(self.when_blind)
     }
@@ -120,7 +116,7 @@ impl Verifier {
     /// Keeps a result that this verifier has just given about this token, for further checks during **the same
     /// request**. The proof of possession ([`possession`](crate::possession)) is not checked again.
     ///
-    /// For middleware. Hidden, but stable.
+    /// For middleware.
     #[doc(hidden)]
     #[must_use]
     pub fn keep(&self, token: impl AsRef<[u8]>, verification: Verification) -> RetainedVerification {
@@ -151,7 +147,7 @@ impl Verifier {
     /// # Errors
     /// As [`RetainedVerification::check_again`], under this verifier's rule for blindness.
     ///
-    /// For middleware. Hidden, but stable.
+    /// For middleware.
     #[doc(hidden)]
     pub fn recall(
         &self,
@@ -169,7 +165,7 @@ impl Verifier {
     /// # Errors
     /// The token is revoked or expired, its key is not trusted, or the node is blind.
     ///
-    /// For middleware. Hidden, but stable.
+    /// For middleware.
     #[doc(hidden)]
     pub fn recall_of_policy(&self, retained: &RetainedVerification) -> Option<Result<Verification, VerifyError>> {
         // The fingerprint is a hash of the verification rules.

@@ -383,10 +383,10 @@ impl Verifier {
             .map(|response| response.called_at(now))
             .or_else(|| upstream.inactive.called_at(&name));
         explanation.provider = Some(super::ExplainedProvider {
-            asked_seconds_ago: called_at.map(|at| now.boot.since(at).as_secs()),
+            response_age_seconds: called_at.map(|at| now.boot.since(at).as_secs()),
             failures: status.failures,
-            open: status.open,
-            trouble: status.trouble,
+            circuit_open: status.circuit_open,
+            last_error: status.last_error,
         });
     }
 }

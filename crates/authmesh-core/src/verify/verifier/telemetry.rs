@@ -52,7 +52,7 @@ impl Verifier {
                 (true, _) => counters.blind_verified.add(),
             },
             Err(VerifyError::Revoked(_)) => counters.revoked.add(),
-            Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => counters.could_not_ask.add(),
+            Err(VerifyError::CouldNotAsk { .. } | VerifyError::ClocksDisagree) => counters.upstream_unavailable.add(),
             Err(VerifyError::Blind { .. }) => counters.blind_denied.add(),
             Err(_) => counters.refused.add(),
         }

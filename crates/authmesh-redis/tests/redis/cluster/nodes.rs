@@ -302,7 +302,9 @@ async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
     .await;
     let late = fixture.start_new_node("late").await;
     eventually("the new node says why it waits", async || {
-        late.health().trouble.is_some_and(|cause| cause.contains("hash slot"))
+        late.health()
+            .current_error()
+            .is_some_and(|cause| cause.contains("hash slot"))
     })
     .await;
     assert!(!late.is_ready());

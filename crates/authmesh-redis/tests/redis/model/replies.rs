@@ -58,7 +58,7 @@ impl Reply {
             Self::LogOnly => "log-only",
             Self::Rejected => "rejected",
             Self::Committed(_) => "committed",
-            Self::Lock(LeaseOutcome::NO_LOG) => "no log",
+            Self::Lock(LeaseOutcome::NoLog) => "no log",
             Self::Lock(LeaseOutcome::Taken(..)) => "lock taken",
             Self::Lock(LeaseOutcome::Held(_)) => "lock held",
             Self::Lock(LeaseOutcome::Present) => "value present",

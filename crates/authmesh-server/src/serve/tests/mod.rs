@@ -20,7 +20,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::memory::{Cluster, FixedKeys};
 use authmesh_core::{AuthMesh, KeyRing, Policy, Subject};
-use authmesh_testkit::eventually;
 use axum::Router;
 use axum::body::Body;
 use base64::Engine as _;

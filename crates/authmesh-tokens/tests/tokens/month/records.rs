@@ -123,7 +123,7 @@ impl Users {
         let is_refused = match &revoked {
             Ok(revoked) => revoked.is_ok() || is_over,
             Err(Ok(_)) => true,
-            Err(Err(Error::Unavailable { done, .. })) => *done == PartialEffect::REVOKED_IN_CLUSTER,
+            Err(Err(Error::Unavailable { done, .. })) => *done == PartialEffect::RevokedInCluster,
             Err(Err(Error::Refused(_))) => is_over,
             Err(Err(_)) => false,
         };

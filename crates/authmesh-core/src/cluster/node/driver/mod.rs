@@ -175,7 +175,9 @@ impl Driver {
 
     fn tick(&mut self) {
         let node = Arc::clone(&self.node);
-        node.counters.suspects.add_reported(self.pubsub_gaps.take_lost());
+        node.counters
+            .suspected_log_gaps
+            .add_reported(self.pubsub_gaps.take_lost());
         // The statements whose callers have stopped waiting for them.
         let unawaited_statements = node.statements.take_unawaited();
         let mut machine = node.machine();
@@ -335,7 +337,7 @@ impl Driver {
         match self.node.codec.open_notice(self.node.origin, sealed) {
             Ok((from, notice)) => self.handle(Input::Notice(from, notice)),
             Err(why) => {
-                self.node.counters.unopened.add();
+                self.node.counters.decryption_failures.add();
                 tracing::debug!(target: "authmesh::node::driver", why = why.as_str(), "a notice from a member could not be decrypted");
             }
         }
@@ -356,7 +358,7 @@ impl Driver {
                 Err(error) => {
                     let node = &self.node;
                     let topic = Topic::Notification;
-                    node.counters.malformed_bells.add();
+                    node.counters.malformed_notifications.add();
                     if node.reports.admits(node.monotonic_now(), topic, "malformed", 1) {
                         tracing::warn!(target: "authmesh::node::driver", %error, "ignoring a pub/sub message that is not a log entry of this version");
                     }

@@ -21,7 +21,7 @@ impl Driver {
             Report::Log(event) => self.report_log(event),
             Report::Gossip(event) => report_gossip(&self.node, &event),
             Report::Flagged(channel) => {
-                self.node.counters.soiled.add();
+                self.node.counters.commit_queue_overflows.add();
                 self.record_event(ChannelEvent::Flagged, channel);
             }
             // These cause flags, which are reported.
@@ -37,7 +37,7 @@ impl Driver {
                 tracing::debug!(target: "authmesh::node::driver", %channel, "channel may have missed entries; reading its log");
             }
             log_reader::Event::Adopted(channel) => {
-                counters.adoptions.add();
+                counters.epoch_changes.add();
                 self.channels_with_lost_writes.remove(&channel);
                 self.record_event(ChannelEvent::Adopted, channel);
                 repair_span("adopt", channel).in_scope(
@@ -53,7 +53,7 @@ impl Driver {
             }
             log_reader::Event::Damaged(channel) => self.record_event(ChannelEvent::Damaged, channel),
             log_reader::Event::Refused(channel, why) => {
-                counters.unopened.add();
+                counters.decryption_failures.add();
                 self.record_event(ChannelEvent::Refused, channel);
                 let why = match why {
                     Refused::Sealed(error) => error.as_str().to_owned(),

@@ -86,7 +86,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
                 }
             }
             OpenedPayload::Refused(Refused::Sealed(OpenError::Truncated | OpenError::Kind(_) | OpenError::Forged)) => {
-                node.counters.unopened.add();
+                node.counters.decryption_failures.add();
                 // An entry of an earlier epoch does not matter: the current epoch has replaced it.
                 is_complete &= table.head.is_none_or(|head| head.epoch() != epoch);
             }
@@ -126,7 +126,7 @@ fn report_foreign(node: &Node, channel: ChannelId, key: Option<SealKeyId>) {
 }
 
 fn report_unreadable(node: &Node, channel: ChannelId, event: ChannelEvent) {
-    node.counters.unopened.add();
+    node.counters.decryption_failures.add();
     node.reports.record_event(node.monotonic_now(), event, channel);
 }
 

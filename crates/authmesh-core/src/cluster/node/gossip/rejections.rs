@@ -38,7 +38,7 @@ impl RejectionLogger {
     /// The counts since the last line. `None` if there are none, or the last line is too recent.
     fn take_new(&mut self, now: Moment, counts: &GossipCounts) -> Option<RejectionCounts> {
         let totals = RejectionCounts {
-            unopened: counts.unopened,
+            unopened: counts.decryption_failures,
             replayed: counts.replayed,
             malformed: counts.malformed,
         };
@@ -65,10 +65,10 @@ mod tests {
         let mut counts = GossipCounts::default();
         let at = |seconds| Moment::ORIGIN.plus(Duration::from_secs(seconds));
         assert_eq!(logger.take_new(at(1), &counts), None, "nothing has come");
-        counts.unopened = 3;
+        counts.decryption_failures = 3;
         let first = logger.take_new(at(1), &counts).unwrap();
         assert_eq!((first.unopened, first.replayed, first.malformed), (3, 0, 0), "at once");
-        counts.unopened = 1000;
+        counts.decryption_failures = 1000;
         counts.replayed = 7;
         assert_eq!(logger.take_new(at(10), &counts), None, "not so soon");
         counts.malformed = 2;

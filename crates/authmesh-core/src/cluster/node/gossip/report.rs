@@ -17,10 +17,8 @@ pub struct GossipHealth {
     /// blind until it is restarted.
     pub forgotten: bool,
     /// Whether the node's Redis proofs count: its registration is fresh, and no member can consider the node gone.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub vouched: bool,
+    #[serde(rename = "vouched")]
+    pub(crate) is_known_to_all_members: bool,
     /// Whether the node has a lease through Redis.
     pub coherent_by_redis: bool,
     /// Whether the node has a lease through gossip.
@@ -40,9 +38,8 @@ pub struct GossipHealth {
 impl GossipHealth {
     /// Whether the node's Redis proofs count: its registration is fresh, and no member can consider the node gone.
     #[must_use]
-    #[doc(alias = "vouched")]
     pub const fn is_known_to_all_members(&self) -> bool {
-        self.vouched
+        self.is_known_to_all_members
     }
 }
 
@@ -56,16 +53,12 @@ pub struct GossipStats {
     /// Number of those members that SWIM can reach.
     pub up: usize,
     /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub ring: usize,
+    #[serde(rename = "ring")]
+    pub(crate) recent_statements: usize,
     /// Number of invalidations that the node has not read from the revocation log yet. Until it has, L2 reads of the
     /// affected entries are misses.
-    ///
-    /// Hidden, but stable.
-    #[doc(hidden)]
-    pub unpositioned: usize,
+    #[serde(rename = "unpositioned")]
+    pub(crate) invalidations_ahead_of_log: usize,
     /// Number of statements that were lost because no member had them. The node invalidated their channels.
     pub lost_statements: u64,
     /// Counters of the gossip transport.
@@ -75,17 +68,15 @@ pub struct GossipStats {
 impl GossipStats {
     /// Number of recent statements (revocations and cache invalidations) that the node keeps for other members.
     #[must_use]
-    #[doc(alias = "ring")]
     pub const fn recent_statements(&self) -> usize {
-        self.ring
+        self.recent_statements
     }
 
     /// Number of invalidations that the node has not read from the revocation log yet. Until it has, L2 reads of the
     /// affected entries are misses.
     #[must_use]
-    #[doc(alias = "unpositioned")]
     pub const fn invalidations_ahead_of_log(&self) -> usize {
-        self.unpositioned
+        self.invalidations_ahead_of_log
     }
 }
 
@@ -126,7 +117,7 @@ impl Node {
         Some(GossipHealth {
             joined: gossip.joined(),
             forgotten: gossip.forgotten(),
-            vouched: gossip.vouched(now),
+            is_known_to_all_members: gossip.vouched(now),
             coherent_by_redis: now < redis_lease_end,
             coherent_by_gossip: now < gossip_lease_end,
             members: gossip.members().count(),
@@ -151,8 +142,8 @@ impl Node {
         Some(GossipStats {
             members: gossip.members().count(),
             up: gossip.members().filter(|(_, is_up, _)| *is_up).count(),
-            ring: gossip.recent_len(),
-            unpositioned: machine.unpositioned(),
+            recent_statements: gossip.recent_len(),
+            invalidations_ahead_of_log: machine.unpositioned(),
             lost_statements: self.counters.gossip_lost.get(),
             counts,
         })

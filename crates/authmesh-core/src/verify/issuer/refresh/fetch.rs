@@ -91,7 +91,7 @@ impl Issuer {
         let parsed = match (response.body, current) {
             (FetchedBody::Document(bytes), _) => self.parse(to_shared(bytes, response.etag)).map_err(|error| {
                 UpstreamError::new(
-                    UpstreamFault::INVALID_RESPONSE,
+                    UpstreamFault::InvalidResponse,
                     format!("{}: {error}", upstream::INVALID_JWKS),
                 )
             })?,
@@ -105,7 +105,7 @@ impl Issuer {
             },
             (FetchedBody::NotModified, _) => {
                 let what = "304 to a request without an entity tag";
-                return Err(UpstreamError::new(UpstreamFault::INVALID_RESPONSE, what));
+                return Err(UpstreamError::new(UpstreamFault::InvalidResponse, what));
             }
         };
 

@@ -204,7 +204,7 @@ impl Issuer {
     }
 
     fn report_undecryptable(&self, node: &Node, error: &RecordError) {
-        node.counters.unopened.add();
+        node.counters.decryption_failures.add();
         if !matches!(error, RecordError::Sealed(OpenError::UnknownKey(_))) {
             tracing::warn!(target: "authmesh::audit", issuer = &*self.url, error = label_for_record_error(error), "a JWKS in L2 cannot be decrypted");
         }
@@ -223,7 +223,7 @@ impl Issuer {
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
             // L2 cannot store a value: the revocation log does not exist yet, or a writer has blocked the key.
-            Some(LeaseOutcome::NO_LOG | LeaseOutcome::OnHold) | None => (LockOutcome::Unknown, None),
+            Some(LeaseOutcome::NoLog | LeaseOutcome::OnHold) | None => (LockOutcome::Unknown, None),
         }
     }
 

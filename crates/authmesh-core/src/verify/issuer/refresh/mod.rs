@@ -391,7 +391,7 @@ impl Refresh {
         };
         let Some(parsed) = parsed else { return };
         if source != Source::Issuer {
-            self.node.counters.key_sets_taken.add();
+            self.node.counters.key_fetches_shared.add();
         }
         self.issuer.install(&self.node, parsed, source);
         if source != Source::Issuer && self.node.ports.has_log {
@@ -422,7 +422,7 @@ impl Refresh {
             RefreshOutcome::Shared { .. } => (outcome, None),
             RefreshOutcome::Failed { .. } => (outcome, self.error.take()),
             RefreshOutcome::Skipped { retry_after, by_budget } => {
-                self.node.counters.key_trips_refused.add();
+                self.node.counters.key_fetches_skipped.add();
                 let what = "another node has just failed to fetch a usable JWKS from the issuer; see that node's log";
                 let mut error = UpstreamError::new(UpstreamFault::Unreachable, what);
                 error.retry_after = Some(retry_after);

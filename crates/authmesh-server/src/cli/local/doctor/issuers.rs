@@ -180,7 +180,7 @@ async fn fetch_jwks(clients: &IssuerClients) -> Result<JwksResponse, String> {
     let end_millis = now_millis();
     let (fetched, age) = fetched.map_err(|error| {
         let problem = match error.fault {
-            UpstreamFault::INVALID_RESPONSE => "the response is not a JWKS",
+            UpstreamFault::InvalidResponse => "the response is not a JWKS",
             _ => "the request failed",
         };
         format!("issuer {}: {problem}: {error}", issuer.url)

@@ -108,7 +108,7 @@ async fn check_key_ring(adapter: &RedisAdapter, ring: &KeyRing, now: Unix, repor
 }
 
 fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
-    for failure in &survey.silent {
+    for failure in survey.failed_servers() {
         if survey.servers.is_empty() || failure.primary {
             report.fail(failure.why.clone(), "");
         } else {
@@ -134,7 +134,7 @@ fn report_survey(survey: &Survey, config: &Config, report: &mut Findings) {
              some are gone for good, run SENTINEL RESET on the others, one at a time.",
         );
     }
-    if let Some(reason) = &survey.topology {
+    if let Some(reason) = survey.topology_error() {
         report.fail(format!("cannot read the topology of the Redis Cluster: {reason}"), "");
     }
     if let Some(slots) = survey.slots.filter(|slots| *slots < SLOTS) {

@@ -21,7 +21,7 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
         })
         .map_err(|error| Failure::new(sanitize(&error)))?;
     // These sessions do not record their key, so they may need any key.
-    let sessions_with_unknown_key = uses.untold;
+    let sessions_with_unknown_key = uses.sessions_with_unknown_key();
 
     print_title(file, ring, io)?;
     let ring_keys: Vec<SealKeyId> = ring.key_ids().collect();

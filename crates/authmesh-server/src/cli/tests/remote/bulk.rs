@@ -92,7 +92,7 @@ impl TestNode {
     }
 
     fn revocations(&self) -> usize {
-        self.mesh.stats().marks
+        self.mesh.stats().revocations()
     }
 
     fn requests(&self) -> usize {
@@ -144,7 +144,7 @@ fn list_is_revoked_after_one_prompt() {
     let output = revoke.terminal_input("yes\n").run();
     output.assert_output(Exit::Success, &summary(3));
     assert_eq!(node.revocations(), 25);
-    let revocation = node.mesh.revocations(RevocationQuery::default()).marks.remove(0);
+    let revocation = node.mesh.revocations(RevocationQuery::default()).revocations()[0].clone();
     assert_eq!(
         (revocation.kind, &*revocation.why, &*revocation.by),
         ("subject", "left", "jo")
@@ -174,7 +174,7 @@ fn values_of_a_table_are_revoked_as_the_given_kind_of_id() {
     });
     assert_eq!((output.exit, report), (Exit::Success, expected), "{output:?}");
     assert_eq!(
-        node.mesh.revocations(RevocationQuery::default()).marks[0].kind,
+        node.mesh.revocations(RevocationQuery::default()).revocations()[0].kind,
         "session"
     );
 

@@ -65,8 +65,8 @@ impl MemberState {
     fn from_member(member: &Member) -> Self {
         match member {
             member if member.waited_for => Self::WaitedFor,
-            member if !member.this && !member.live => Self::Gone,
-            member if member.figures.is_some_and(|figures| !figures.coherent) => Self::Blind,
+            member if !member.is_this_node() && !member.live => Self::Gone,
+            member if member.statistics().is_some_and(|figures| !figures.coherent) => Self::Blind,
             _ => Self::Live,
         }
     }
@@ -194,7 +194,7 @@ pub(super) async fn forget(
         .find(|member| member.incarnation.eq_ignore_ascii_case(&incarnation))
         .ok_or_else(not_found)?;
 
-    if member.this {
+    if member.is_this_node() {
         return Err(Problem::new(
             problem::MEMBER_LIVE,
             "a node cannot forget itself. To remove this node from the cluster, stop it. Nothing was forgotten",

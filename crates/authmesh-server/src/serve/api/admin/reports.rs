@@ -66,7 +66,7 @@ pub(super) async fn health(
     let mut files = app.files.status();
     if only_problems {
         node.issuers
-            .retain(|issuer| !issuer.on_trial && (!issuer.trusted || issuer.trouble.is_some()));
+            .retain(|issuer| !issuer.on_trial && (!issuer.trusted || issuer.last_error().is_some()));
         files.retain(|file| file.trouble.is_some());
     }
     Json(NodeHealth {

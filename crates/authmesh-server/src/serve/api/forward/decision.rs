@@ -118,12 +118,12 @@ impl<'a> AuthRequest<'a> {
     }
 
     fn to_headers(&self, admission: Result<ProxyAdmission, Rejection>) -> Result<AllowHeaders, Rejection> {
-        let headers = admission.and_then(|ProxyAdmission { answer, finish }| {
+        let headers = admission.and_then(|admission| {
             let mut headers = AllowHeaders::default();
-            self.settings.identity.write(&answer.verdict, &mut headers.identity);
-            self.settings.claims.write(&answer.verdict, &mut headers.identity)?;
-            // `finish` has the changes that the guards make to the response.
-            finish.write(&mut headers.client);
+            let verdict = &admission.verification().verdict;
+            self.settings.identity.write(verdict, &mut headers.identity);
+            self.settings.claims.write(verdict, &mut headers.identity)?;
+            admission.into_response_changes().write(&mut headers.client);
             Ok(headers)
         });
         headers.map_err(|rejection| {

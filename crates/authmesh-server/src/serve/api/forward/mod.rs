@@ -137,8 +137,8 @@ async fn ready(State(app): State<Arc<ForwardState>>) -> (StatusCode, String) {
         return (StatusCode::OK, "ready\n".to_owned());
     }
     let health = app.mesh.health();
-    let missing_nodes = health.gossip.map(|gossip| gossip.waits_for).unwrap_or_default();
-    let cause = match health.trouble {
+    let missing_nodes = health.gossip.as_ref().map_or(&[][..], |gossip| &gossip.waits_for);
+    let cause = match health.current_error() {
         Some(error) => format!(": {error}"),
         None if missing_nodes.is_empty() => String::new(),
         None => format!(

@@ -195,7 +195,7 @@ async fn invalid_logout_requests_are_rejected() {
     // Queries appear in logs, so tokens there are refused.
     let query = format!("{PATH}?logout_token={token}");
     assert_eq!(world.send(Method::POST, &query, Some(FORM), "").await.status, 400);
-    assert_eq!(world.mesh.stats().marks, 0);
+    assert_eq!(world.mesh.stats().revocations(), 0);
 }
 
 #[tokio::test]
@@ -296,5 +296,8 @@ async fn logout_gets_503_while_keys_are_unavailable() {
     let response = world.log_out(&world.logout_token("s1")).await;
     assert_eq!(response.status, 503);
     assert!(response.headers[RETRY_AFTER].to_str().unwrap().parse::<u64>().unwrap() >= 1);
-    assert_eq!((world.source.fetches() > 0, world.mesh.stats().marks), (true, 0));
+    assert_eq!(
+        (world.source.fetches() > 0, world.mesh.stats().revocations()),
+        (true, 0)
+    );
 }

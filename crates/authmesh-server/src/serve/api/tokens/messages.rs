@@ -27,9 +27,9 @@ impl From<Error> for Problem {
             Error::TooMany { retry_after } => Self::new(problem::TOO_MANY_TOKENS, error.to_string())
                 .with("retry_after_seconds", retry_after.as_secs()),
             Error::Invalid(detail) => bad_value(detail),
-            // `PartialEffect::REVOKED_IN_CLUSTER`: the nodes already reject the token, but its record is unchanged.
+            // `PartialEffect::RevokedInCluster`: the nodes already reject the token, but its record is unchanged.
             Error::Unavailable { done, .. } => Self::new(problem::STORE_UNAVAILABLE, error.to_string())
-                .with("refused_already", *done == PartialEffect::REVOKED_IN_CLUSTER),
+                .with("refused_already", *done == PartialEffect::RevokedInCluster),
             _ => Self::new(problem::INTERNAL, error.to_string()),
         }
     }

@@ -358,7 +358,8 @@ async fn a_sign_out_returns_its_revocations_and_names_the_follower() {
         .setup
         .mesh
         .revocations(authmesh_core::RevocationQuery::default())
-        .marks;
+        .revocations()
+        .to_vec();
     assert_eq!((&*listed[0].by, &*listed[0].why), ("follower orders-api", "left"));
 
     // A token that is already revoked can be signed out again, as a retry does.

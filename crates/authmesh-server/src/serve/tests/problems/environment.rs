@@ -11,7 +11,6 @@ use authmesh_core::proto::statement::KINDS;
 use authmesh_core::proto::time::Unix;
 use authmesh_core::proto::wire;
 use authmesh_testkit::{Faulty, Op};
-use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use tempfile::TempDir;
@@ -90,11 +89,8 @@ impl Environment {
             [7; NONCE_BYTES],
             &wire::encode(&record),
         );
-        self.redis
-            .announce(id.to_vec(), sealed)
-            .now_or_never()
-            .unwrap()
-            .unwrap();
+        let redis = Arc::clone(&self.redis);
+        tokio::spawn(async move { redis.announce(id.to_vec(), sealed).await.unwrap() });
     }
 
     pub(super) fn change(&self, change: fn(&mut Conditions)) {

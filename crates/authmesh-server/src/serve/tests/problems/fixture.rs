@@ -363,7 +363,7 @@ impl Fixture {
                 drop(mesh.revoke(Token::new(signed())).await);
             }
             // Lets the revocations expire.
-            Traffic::TokenRevocations if step == 0 && mesh.stats().marks >= 9 => {
+            Traffic::TokenRevocations if step == 0 && mesh.stats().revocations() >= 9 => {
                 advance(Duration::from_secs(48 * 3600)).await
             }
             Traffic::Tags if self.conditions.lock().is_flooded_with_tags => {

@@ -60,7 +60,7 @@ const CASES: &[Case] = &[
     ("token_checks_failing", "no route", Traffic::OpaqueSinceStart, |c| c.introspection = Response::FailsForClients(UpstreamFault::Configuration)),
     ("tokens_inactive", "every token as inactive", Traffic::OpaqueSinceStart, |c| c.introspection = Response::Inactive),
     ("token_lifetime_exceeded", "more than 86400 s", Traffic::OpaqueSinceStart, |c| c.introspection = Response::ActiveForDecades),
-    ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::INVALID_RESPONSE)),
+    ("rechecks_failing", "no route", Traffic::Signed, |c| c.rechecks = Response::FailsForClients(UpstreamFault::InvalidResponse)),
     ("rechecks_reject_all", "every token as inactive", Traffic::SignedSinceStart, |c| c.rechecks = Response::Inactive),
     ("rechecks_behind", "after its recheck was due", Traffic::OneSigned, |c| c.rechecks = Response::FailsForClients(UpstreamFault::Timeout)),
     ("rechecks_unsupported", "openid", Traffic::Signed, |c| c.rechecks = Response::Declines),
@@ -173,15 +173,15 @@ fn every_problem_is_in_every_view_until_its_cause_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn problems_with_a_provider_end_without_further_tokens() {
     use Traffic::{KeyRefreshes, OpaqueSinceStart as Opaque};
-    use UpstreamFault::{Answer, Unreachable};
+    use UpstreamFault::{InvalidResponse, Unreachable};
     // The second field is the time in seconds within which the problem must end.
     type Recovery = (&'static str, u64, Traffic, fn(&mut Conditions));
     #[rustfmt::skip]
     let cases: [Recovery; 5] = [
         ("keys_refresh_failing", 35, KeyRefreshes, |c| c.is_jwks_down = true),
-        ("provider_failing", 35, Opaque, |c| c.introspection = Response::Fails(Answer)),
+        ("provider_failing", 35, Opaque, |c| c.introspection = Response::Fails(InvalidResponse)),
         ("provider_failing", 35, Opaque, |c| c.introspection = Response::FailsForClients(Unreachable)),
-        ("token_checks_failing", 640, Opaque, |c| c.introspection = Response::FailsForClients(Answer)),
+        ("token_checks_failing", 640, Opaque, |c| c.introspection = Response::FailsForClients(InvalidResponse)),
         ("tokens_inactive", 640, Opaque, |c| c.introspection = Response::Inactive),
     ];
     for (kind, seconds, traffic, fault) in cases {
@@ -199,7 +199,7 @@ async fn problems_with_a_provider_end_without_further_tokens() {
         advance(Duration::from_secs(seconds - 30)).await;
         sleep(Duration::from_secs(30)).await;
         let health = mesh.health();
-        let is_open = health.upstreams.iter().any(|upstream| upstream.open);
+        let is_open = health.upstreams.iter().any(|upstream| upstream.circuit_open());
         assert!(health.problems.is_empty(), "{kind}: {health:#?}");
         assert!(!is_open, "{kind}: {health:#?}");
         fixture.stop().await;

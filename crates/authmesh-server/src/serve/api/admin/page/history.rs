@@ -138,6 +138,7 @@ impl History {
 
 impl HistoryState {
     fn take_sample(&mut self, stats: Stats, services: Option<&Services>) {
+        let revocations = stats.revocations();
         let mut refusals: BTreeMap<_, _> = stats
             .refusals
             .into_iter()
@@ -155,13 +156,13 @@ impl HistoryState {
             l2: counts.l2,
             stale: counts.stale,
             refused: counts.refused + counts.revoked,
-            could_not_answer: counts.could_not_ask + counts.blind_denied,
+            could_not_answer: counts.upstream_unavailable() + counts.blind_denied,
             rejected_requests: refusals.values().copied().fold(0, u64::saturating_add),
             key_fetches: counts.key_fetches_ok + counts.key_fetches_failed,
             provider_calls: counts.upstream_active + counts.upstream_inactive + counts.upstream_failed,
             verdict_bytes: stats.verdict_bytes,
             entry_bytes: stats.entry_bytes,
-            marks: stats.marks,
+            marks: revocations,
             hit_p99: p99_micros(&stats.latency.hits, &self.latest.latency.hits),
             miss_p99: p99_micros(&stats.latency.misses, &self.latest.latency.misses),
         };

@@ -81,7 +81,7 @@ pub(crate) async fn list(
         limit: query.limit.unwrap_or(DEFAULT_LIMIT),
     });
     Ok(Json(RevocationPage {
-        marks: page.marks,
+        marks: page.revocations().to_vec(),
         next: page.next.map(|next| next.to_string()),
     }))
 }
