@@ -2,8 +2,7 @@
 //!
 //! Each member knows only its own maximum token lifetime. To make all members keep revocations long enough, a member
 //! publishes a *lifetime guarantee*: "since T, every revocation lives at least N hours". A guarantee is encoded as a
-//! [`Revocation`] that matches no token. It therefore reaches Redis, each node's memory and snapshots, and even members
-//! of older releases, which do not understand guarantees, store and forward it.
+//! [`Revocation`] that matches no token. It therefore reaches Redis, each node's memory and snapshots.
 //!
 //! When the maximum token lifetime is raised, earlier revocations may expire before the tokens that they cover. Tokens
 //! issued before the new guarantee therefore keep the previous limit. All such tokens expire within 7 days.
@@ -31,8 +30,7 @@ pub(crate) const CLOCK_SKEW_SECS: u64 = 330;
 pub enum GuaranteeTerm {
     /// 7 to 8 days, so that the guarantee outlives every token that the member has accepted.
     Week,
-    /// One day, and the guarantee has no start (`since` is 0). Used while the cluster may have members of an
-    /// older release, which do not announce their maximum token lifetime.
+    /// One day, and the guarantee has no start (`since` is 0). Used for stored data without a guarantee.
     Day,
 }
 
@@ -262,7 +260,7 @@ mod tests {
         assert_eq!(limit(&known, Some(NOW - 9 * HOUR), NOW), hours(24));
         assert!(
             !publish_due(&mut known, 24, NOW + HOUR, NOW),
-            "shorter revocations of older members break nothing"
+            "shorter revocations break nothing"
         );
         assert!(
             publish_due(&mut known, 24, NOW + 25 * HOUR, 0),

@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json};
 
 use crate::signing::Claims;
 
-/// The JSON field of [`Access`] in the `data` column. Older releases do not know the field, but preserve it.
+/// The JSON field of [`Access`] in the `data` column.
 pub(crate) const ACCESS_FIELD: &str = "access";
 
 /// The settings of a session's access tokens. This type is public only for the server's token API.

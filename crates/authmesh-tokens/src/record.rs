@@ -79,7 +79,7 @@ impl fmt::Debug for Record {
     }
 }
 
-/// The JSON field of [`ReplacedTokens`] in the `data` column. Nodes of older releases leave it unchanged.
+/// The JSON field of [`ReplacedTokens`] in the `data` column.
 pub(crate) const REPLACED_TOKENS_FIELD: &str = "former";
 
 /// The refresh tokens of a session that were replaced recently.

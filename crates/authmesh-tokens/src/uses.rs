@@ -17,7 +17,7 @@ use crate::signing::PublicKeyInfo;
 use crate::store::{Row, Store};
 use crate::value::TokenId;
 
-/// The JSON field of [`MacKeys`] in the `data` column. Nodes of older releases leave it unchanged.
+/// The JSON field of [`MacKeys`] in the `data` column.
 pub(crate) const MAC_KEYS_FIELD: &str = "made_by";
 
 /// The ring keys that created the MACs of a row's tokens.

@@ -200,9 +200,9 @@ async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
     }
 }
 
-/// Nodes of the previous version know only the inactive record's counter: they increment it, read it and delete it.
+/// Stored data can have a record that consists of this one counter.
 #[tokio::test(start_paused = true)]
-async fn the_inactive_record_is_shared_with_the_previous_version() {
+async fn an_inactive_record_needs_no_second_counter() {
     let setup = RecheckSetup::new();
     let mesh = setup.node("a").await;
     let token = setup.old_token("alice");

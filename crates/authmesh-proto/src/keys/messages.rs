@@ -173,7 +173,7 @@ pub enum JwksResponse {
 
 impl JwksRequest {
     /// A value for [`JwksRequest::have`] that means "send whatever JWKS you hold". The member immediately returns its
-    /// cached JWKS, or [`JwksResponse::Nothing`]. A member of an older release may call the issuer if it has no JWKS.
+    /// cached JWKS, or [`JwksResponse::Nothing`].
     pub const HELD: (u64, Unix) = (u64::MAX, 0);
 
     /// Whether `request` is a JWKS request.

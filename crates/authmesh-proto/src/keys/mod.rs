@@ -44,5 +44,5 @@ pub const MAX_KID_BYTES: usize = 256;
 
 /// The `kid` that a refresh wants after a failed signature. No `kid` identifies a replaced key, so any JWKS that was
 /// fetched later than the current one satisfies the refresh. In a [`JwksRequest`], it makes the member charge its fetch
-/// to the rate limit for unknown `kid`s, even if that member is of an earlier release.
+/// to the rate limit for unknown `kid`s.
 pub const REPLACED_KID: &str = "\0";

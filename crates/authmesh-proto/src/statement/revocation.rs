@@ -5,7 +5,7 @@
 //! (`not_before`) is the latest `iat` that the revocation covers.
 //!
 //! Wire version 2 encodes what version 1 cannot express: [`Condition::Only`], and revocations by an arbitrary claim.
-//! All other revocations use version 1, so that older nodes can read them.
+//! All other revocations use version 1.
 
 use alloc::string::String;
 use alloc::sync::Arc;

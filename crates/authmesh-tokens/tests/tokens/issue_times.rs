@@ -3,10 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::ports::Members as _;
-use authmesh_core::proto::crypto::{Context, Kind, Sealer};
-use authmesh_core::proto::member::MemberRecord;
-use authmesh_core::proto::{statement, wire};
 use authmesh_core::{Builder, Subject};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
 use authmesh_tokens::{Claims, Error, MemoryStore, NewToken, Table, WithTokens as _};
@@ -23,34 +19,6 @@ async fn revoking_an_owner_does_not_wait() {
         setup.tokens[0].delete_owner(owner).await.unwrap();
     }
     assert!(started_at.elapsed() < Duration::from_secs(1));
-}
-
-/// An older node would issue the user's next token in the second that the revocation covers.
-#[tokio::test(start_paused = true)]
-async fn revoking_an_owner_waits_while_an_older_node_is_a_member() {
-    let setup = TokenCluster::in_memory(1).await;
-    let (mesh, tokens) = (&setup.mesh, &setup.tokens[0]);
-    let record = MemberRecord {
-        name: "old".into(),
-        address: String::new(),
-        version: String::new(),
-        wire_versions: wire::VERSIONS.to_vec(),
-        statement_kinds: statement::KINDS.to_vec(),
-        sequence: 1,
-        gossip: String::new(),
-        view: Vec::new(),
-    };
-    let id = [9; 16];
-    let sealer = Sealer::new(&key_ring(), "authmesh");
-    let sealed = sealer.seal(Kind::Member, &Context::new().name(&id), [7; _], &wire::encode(&record));
-    mesh.cluster().announce(id.to_vec(), sealed).await.unwrap();
-    sleep(Duration::from_secs(11)).await;
-
-    for owner in ["ann", "ben", "cem"] {
-        let revoked_at = mesh.clock().unix();
-        tokens.end_for_service(owner, Some("session")).await.unwrap();
-        assert!(mesh.clock().unix() > revoked_at);
-    }
 }
 
 /// Two nodes with one table, whose clocks are behind that of Redis.

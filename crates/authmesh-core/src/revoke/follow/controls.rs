@@ -1,7 +1,7 @@
 //! Carries `cache clear`, `cache off` and `cache limit` to the followers of all nodes.
 //!
 //! Each is stored like the announcement of a JWKS, under a name that no issuer has. It therefore reaches Redis and the
-//! snapshots, and nodes of older releases forward it. The highest generation wins.
+//! snapshots. The highest generation wins.
 
 use std::time::Duration;
 

@@ -5,8 +5,7 @@
 //! node executes the reminders that are due.
 //!
 //! One revocation with a future `not_before` would keep the user from signing in until then. A file would not help if
-//! the node never returns. A new kind of statement would be unusable until the last older node has left, whereas older
-//! nodes store a reminder without executing it.
+//! the node never returns.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -367,7 +367,7 @@ fn describe_records(outcome: &RecordsOutcome) -> Option<Effect> {
             Warning,
             Some("a node with access to the database will revoke the token records shortly"),
         ),
-        // Older releases send no reason, so the consequence is described instead.
+        // Without a reason, the consequence is described instead.
         RecordsState::NotEnded => (
             "not ended",
             Failed,
