@@ -59,17 +59,11 @@ pub enum JsonError {
 /// read unchanged.
 #[must_use]
 pub fn to_utf8(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (utf16, decode_unit): (_, fn([u8; 2]) -> u16) = match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => return Cow::Borrowed(rest),
-        [0xff, 0xfe, rest @ ..] => (rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => (rest, u16::from_be_bytes),
-        _ => return Cow::Borrowed(bytes),
-    };
-    let (pairs, rest) = utf16.as_chunks();
-    let text = String::from_utf16(&pairs.iter().copied().map(decode_unit).collect::<Vec<_>>());
-    match text {
-        Ok(text) if rest.is_empty() => Cow::Owned(text.into_bytes()),
-        _ => Cow::Borrowed(bytes),
+    match encoding_rs::UTF_8.decode(bytes) {
+        (Cow::Borrowed(text), _, false) => Cow::Borrowed(text.as_bytes()),
+        (Cow::Owned(text), _, false) => Cow::Owned(text.into_bytes()),
+        // The parser reports the invalid bytes.
+        (.., true) => Cow::Borrowed(bytes),
     }
 }
 

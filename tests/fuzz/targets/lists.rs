@@ -38,9 +38,7 @@ fn check(input: &[u8]) {
         assert!(checked.entries.contains(entry) || checked.skipped.iter().any(|note| note.line == entry.line));
     }
     let text = decode(file).unwrap();
-    if !text.contains('\0') {
-        assert_eq!(read_list(&to_utf16(&text), column, true).unwrap().entries, list.entries);
-    }
+    assert_eq!(read_list(&to_utf16(&text), column, true).unwrap().entries, list.entries);
     if !is_json(&text) && !text.contains('"') {
         check_lines(&text, column.is_some(), &list);
     }

@@ -15,7 +15,7 @@ pub(crate) const MAX_REFERENCED_FILE_BYTES: u64 = 4 << 20;
 /// Reads a small text file.
 pub fn read_text(path: &Path, limit: u64) -> Result<String, String> {
     let bytes = read_regular(path, limit).map_err(|error| format!("names a file that {error}"))?;
-    let text = text::decode(&bytes).map_err(|_| "names a file that is not text".to_owned())?;
+    let text = text::decode(&bytes).map_err(|error| format!("names a file that {error}"))?;
     Ok(text.into_owned())
 }
 

@@ -93,14 +93,13 @@ pub fn secret_warning(secret: &[u8]) -> Option<&'static str> {
     )
 }
 
-/// Random bytes may begin like UTF-16, but then they hardly decode to ASCII.
+/// A secret need not be text. Random bytes may begin like UTF-16, but half of their code units are hardly ever ASCII.
 fn is_utf16_or_has_byte_order_mark(bytes: &[u8]) -> bool {
-    bytes.starts_with("\u{feff}".as_bytes())
-        || text::decode(bytes).is_ok_and(|text| text.as_bytes() != bytes && is_mostly_ascii(&text))
-}
-
-fn is_mostly_ascii(text: &str) -> bool {
-    2 * text.chars().filter(char::is_ascii).count() >= text.chars().count()
+    // In UTF-16, one of the two bytes of an ASCII character is zero.
+    let ascii_units = bytes
+        .chunks_exact(2)
+        .filter(|unit| matches!(unit, [0, 1..=127] | [1..=127, 0]));
+    bytes.starts_with("\u{feff}".as_bytes()) || 4 * ascii_units.count() >= bytes.len().max(MIN_BYTES)
 }
 
 fn decode_base64(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -168,6 +167,7 @@ mod tests {
         let pem = format!("-----BEGIN PUBLIC KEY-----\n{ed25519}\n-----END PUBLIC KEY-----\n");
         for (bytes, encoding, cause) in [
             (&utf16[..], Text, "UTF-16"),
+            (&utf16[2..], Text, "UTF-16"),
             ("\u{feff}секретный пароль".as_bytes(), Text, "byte-order mark"),
             (b"${THE_SECRET_OF_THE_JWTS}", Text, "placeholder"),
             (pem.as_bytes(), Text, "instead of a secret"),

@@ -302,16 +302,11 @@ impl Drop for AbortOnDrop {
 
 fn read_password(path: &Path) -> Result<Zeroizing<String>, PortError> {
     let bytes = read("password_file", path)?;
-    let line = text::decode(&bytes).ok().and_then(|text| {
-        let text = Zeroizing::new(text.into_owned());
-        text::line(&text).map(|line| Zeroizing::new(line.to_owned()))
-    });
-    line.ok_or_else(|| {
-        PortError::Refused(format!(
-            "redis.password_file: {} must contain one line, the password",
-            path.display()
-        ))
-    })
+    let refused = |problem: &str| PortError::Refused(format!("redis.password_file: {} {problem}", path.display()));
+    let text = text::decode(&bytes).map_err(|error| refused(&error.to_string()))?;
+    let text = Zeroizing::new(text.into_owned());
+    let line = text::line(&text).ok_or_else(|| refused("must contain one line, the password"))?;
+    Ok(Zeroizing::new(line.to_owned()))
 }
 
 /// Reads a PEM file. `extract` returns the expected blocks, or the problem. Errors name the `setting`.

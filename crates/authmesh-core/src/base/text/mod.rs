@@ -21,30 +21,31 @@ pub use token::{token, tokens};
 
 /// The input is not text. The message is worded to follow a file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("is not text in UTF-8 or UTF-16")]
+#[error("{reason}")]
 pub struct NotText {
     /// The line of the first invalid byte, from 1.
     pub line: usize,
+    reason: &'static str,
 }
 
-/// Decodes a file or a body in UTF-8, or in UTF-16 as PowerShell writes it. Removes the byte-order mark.
+/// Decodes a file or a body in UTF-8, or in UTF-16 with a byte-order mark, as PowerShell writes it. Removes the mark.
 ///
 /// # Errors
 /// [`NotText`].
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(decode_utf16(rest, u16::from_le_bytes)?),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(decode_utf16(rest, u16::from_be_bytes)?),
-        // UTF-16 without a byte-order mark: every other byte is zero.
-        [1..=u8::MAX, 0, ..] => Cow::Owned(decode_utf16(bytes, u16::from_le_bytes)?),
-        [0, 1..=u8::MAX, ..] => Cow::Owned(decode_utf16(bytes, u16::from_be_bytes)?),
-        _ => Cow::Borrowed(str::from_utf8(bytes).map_err(|error| {
-            let before = bytes.iter().take(error.valid_up_to());
-            NotText {
-                line: 1 + before.filter(|byte| **byte == b'\n').count(),
-            }
-        })?),
-    };
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    let nul = text.find('\0');
+    let malformed = || is_malformed.then(|| text.find(char::REPLACEMENT_CHARACTER))?;
+    if let Some(position) = nul.or_else(malformed) {
+        return Err(NotText {
+            line: 1 + text[..position].matches('\n').count(),
+            reason: match nul {
+                Some(_) => "has NUL bytes, as in UTF-16 without a byte-order mark",
+                None => "is not text in UTF-8 or UTF-16",
+            },
+        });
+    }
+    // A program that does not know the mark keeps it, and may write a second one.
     Ok(match text {
         Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(BYTE_ORDER_MARK)),
         Cow::Owned(text) if text.starts_with(BYTE_ORDER_MARK) => {
@@ -55,24 +56,6 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
 }
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
-
-fn decode_utf16(bytes: &[u8], to_code_unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let error_after = |valid_text: &str| NotText {
-        line: 1 + valid_text.matches('\n').count(),
-    };
-    let mut text = String::with_capacity(bytes.len() / 2);
-    for character in char::decode_utf16(pairs.iter().map(|pair| to_code_unit(*pair))) {
-        match character {
-            Ok(character) if character != '\0' => text.push(character),
-            _ => return Err(error_after(&text)),
-        }
-    }
-    match rest {
-        [] => Ok(text),
-        _ => Err(error_after(&text)),
-    }
-}
 
 /// The password in a file: its only line that is not blank, with its spaces and quotation marks. `None`: there is no
 /// such line, or more than one.
@@ -285,16 +268,29 @@ mod tests {
             format!("\u{feff}{text}").into_bytes(),
             utf16(text, true, u16::to_le_bytes),
             utf16(text, true, u16::to_be_bytes),
-            utf16(text, false, u16::to_le_bytes),
-            utf16(text, false, u16::to_be_bytes),
+            utf16(&format!("\u{feff}{text}"), true, u16::to_le_bytes),
         ] {
             assert_eq!(decode(&bytes).unwrap(), text, "{bytes:x?}");
         }
         assert_eq!(decode(b"").unwrap(), "");
-        assert_eq!(decode(b"a\ncaf\xe9"), Err(NotText { line: 2 }));
-        let half_a_character = decode(b"\xff\xfea\0\n\0b");
-        assert_eq!(half_a_character, Err(NotText { line: 2 }));
-        assert_eq!(decode(b"\xff\xfe\0\xd8a\0"), Err(NotText { line: 1 }), "half a pair");
+    }
+
+    #[test]
+    fn the_error_names_the_line_and_the_cause() {
+        for (bytes, line, cause) in [
+            (&b"a\ncaf\xe9"[..], 2, "is not text"),
+            // Half a code unit, and half a surrogate pair.
+            (b"\xff\xfea\0\n\0b", 2, "is not text"),
+            (b"\xff\xfe\0\xd8a\0", 1, "is not text"),
+            (&utf16("é\n", false, u16::to_le_bytes), 1, "NUL bytes"),
+            (&utf16("a\n", false, u16::to_be_bytes), 1, "NUL bytes"),
+            // PowerShell's `>>` appends UTF-16 to a file in UTF-8.
+            (b"a\nb\0\n\0", 2, "NUL bytes"),
+        ] {
+            let error = decode(bytes).unwrap_err();
+            assert_eq!(error.line, line, "{bytes:x?}");
+            assert!(error.to_string().contains(cause), "{bytes:x?}: {error}");
+        }
     }
 
     #[test]

@@ -68,7 +68,7 @@ impl SigningKey {
     pub fn from_jwk(jwk: &[u8]) -> Result<Self, CredentialError> {
         let parse_error =
             || key_error("the JWK is not a JSON object with kty and the other members of a private key as strings");
-        let jwk = text::decode(jwk).map_err(|_| parse_error())?;
+        let jwk = text::decode(jwk).map_err(|error| key_error(&format!("the JWK {error}")))?;
         let jwk: Jwk = serde_json::from_str(&jwk).map_err(|_| parse_error())?;
         if jwk.usage.as_deref().is_some_and(|usage| usage != "sig") {
             return Err(key_error("the JWK is not for signatures: its use is not sig"));

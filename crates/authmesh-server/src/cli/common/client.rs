@@ -458,7 +458,7 @@ fn read_credential(path: &Path, option: &str) -> Result<String, Failure> {
                 sanitize(&error.to_string())
             ))
         })?;
-    let text = text::decode(&bytes).unwrap_or_default();
+    let text = text::decode(&bytes).map_err(|error| Failure::new(format!("{option}: the file {error}")))?;
     let text = text::unquote(&text);
     if text.is_empty() || text.len() as u64 > limit {
         return Err(Failure::new(format!(

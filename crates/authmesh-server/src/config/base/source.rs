@@ -102,7 +102,7 @@ pub(crate) fn read(path: &Path) -> Result<ConfigFile, ConfigProblem> {
         Err(error) => Err(file_problem(
             path,
             u32::try_from(error.line).ok(),
-            "the configuration file is not UTF-8 text: save it as UTF-8.".into(),
+            format!("the configuration file {error}: save it as UTF-8."),
         )),
     }
 }

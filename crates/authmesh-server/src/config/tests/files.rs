@@ -21,7 +21,7 @@ fn missing_and_special_files_are_explained() {
 #[test]
 fn invalid_utf8_is_reported_with_its_line() {
     Setup::new(b"[server]\n# caf\xe9\n")
-        .assert_rejected_exactly("2: the configuration file is not UTF-8 text: save it as UTF-8.");
+        .assert_rejected_exactly("2: the configuration file is not text in UTF-8 or UTF-16: save it as UTF-8.");
 }
 
 #[test]

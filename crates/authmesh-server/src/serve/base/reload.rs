@@ -46,7 +46,7 @@ pub(crate) fn watch_token_files(files: &WatchedFiles, config: &Config) {
 
 fn check_token(path: &Path) -> Result<(), String> {
     let bytes = file_content(path).ok_or("points to a file that cannot be read")?;
-    let text = text::decode(&bytes).map_err(|_| "points to a file that does not contain text")?;
+    let text = text::decode(&bytes).map_err(|error| format!("points to a file that {error}"))?;
     text::line(&text)
         .map(|_| ())
         .ok_or_else(|| "must point to a file that contains only the token, on one line".to_owned())

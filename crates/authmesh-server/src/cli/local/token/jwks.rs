@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::path::Path;
 
-use authmesh_core::jose::{KeySet, KeySetError, KeySetLimits};
+use authmesh_core::jose::{KeySet, KeySetLimits};
 use authmesh_core::text;
 
 use crate::cli::common::io::{Failure, Io, read_up_to};
@@ -26,17 +26,15 @@ pub(super) fn load(path: &Path, io: &mut Io<'_>) -> Result<KeySet, Failure> {
             ))
         })?;
 
-    // If decoding fails, the parser reports the error.
-    let text = text::decode(&document);
-    let keys = KeySet::parse(text.as_ref().map_or(&document, |text| text.as_bytes()), &limits).map_err(|error| {
-        Failure::new(match error {
-            // The default message would suggest an option to raise the limit, which this command does not have.
-            KeySetError::DocumentTooLong { .. } => {
-                format!("{name}: the file has more than {limit} bytes. Check that it is a JWKS")
-            }
-            error => format!("{name}: {}", sanitize(&error.to_string())),
-        })
-    })?;
+    // The parser's message would suggest an option to raise the limit, which this command does not have.
+    if document.len() as u64 > limit {
+        return Err(Failure::new(format!(
+            "{name}: the file has more than {limit} bytes. Check that it is a JWKS"
+        )));
+    }
+    let text = text::decode(&document).map_err(|error| Failure::new(format!("{name}: the file {error}")))?;
+    let keys = KeySet::parse(text.as_bytes(), &limits)
+        .map_err(|error| Failure::new(format!("{name}: {}", sanitize(&error.to_string()))))?;
 
     for key in keys.skipped().iter().take(MAX_LISTED_KEYS) {
         io.note(&format!("{name}: {} (this key is ignored)", sanitize(&key.to_string())))?;
