@@ -2,8 +2,12 @@
 
 use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
 use authmesh_proto::revocations::{BUCKETS, bucket_of_hour};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::error::ConnectError;
+
+/// The bytes that are percent-encoded in a name: all but those of [`is_plain`].
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 
 /// The hash tag of each channel. Channel `n` lies in the middle quarter of slots `256 n` to `256 n + 255`, so that any
 /// even division of the slots divides the channels evenly. The tags are part of the wire format: never change them.
@@ -38,7 +42,7 @@ impl Keys {
         }
         let mut root = format!("{prefix}:1:");
         // A brace would move the keys to another slot, and a colon could make two clusters share keys.
-        root.extend(cluster.bytes().map(plain_or_escaped));
+        root.extend(utf8_percent_encode(cluster, ESCAPED));
         Ok(Self { root })
     }
 
@@ -102,7 +106,7 @@ impl Keys {
     /// The Redis key for one JWK of an issuer. Other programs read it, so issuer and `kid` are not hashed. The last
     /// colon separates them.
     pub(crate) fn signing_key(&self, issuer: &str, kid: &str) -> String {
-        let kid: String = kid.bytes().map(plain_or_escaped).collect();
+        let kid = utf8_percent_encode(kid, ESCAPED);
         format!("{}:{{{MEMBERS_TAG}}}:key:{issuer}:{kid}", self.root)
     }
 
@@ -146,14 +150,6 @@ impl Keys {
     fn key(&self, channel: ChannelId, suffix: &str) -> String {
         let tag = TAGS.get(channel.index()).copied().unwrap_or_default();
         [self.root.as_str(), ":{", tag, "}:", suffix].concat()
-    }
-}
-
-fn plain_or_escaped(byte: u8) -> String {
-    if is_plain(byte) {
-        char::from(byte).to_string()
-    } else {
-        format!("%{byte:02X}")
     }
 }
 

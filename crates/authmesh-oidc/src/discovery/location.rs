@@ -121,10 +121,7 @@ impl fmt::Display for Location {
         };
         write!(f, "at {endpoint}")?;
         if let Some(query) = endpoint.url.query() {
-            f.write_str("?")?;
-            for byte in digest(&SHA256, query.as_bytes()).as_ref().iter().take(16) {
-                write!(f, "{byte:02x}")?;
-            }
+            write!(f, "?{}", hex::encode(&digest(&SHA256, query.as_bytes()).as_ref()[..16]))?;
         }
         Ok(())
     }

@@ -19,8 +19,12 @@ mod claims;
 
 use authmesh_core::Verdict;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 pub use claims::ClaimHeaders;
+
+const ENCODED: &AsciiSet = &CONTROLS.add(b'%');
+const ENCODED_IN_SCOPE: &AsciiSet = &ENCODED.add(b' ');
 
 /// The names of the identity headers; `None` turns one off. Use different names: if two are equal, the later field
 /// wins.
@@ -170,9 +174,15 @@ fn is_plain(text: &str) -> bool {
 }
 
 fn encode(value: &str) -> String {
-    let last = value.len().saturating_sub(1);
+    let mut encoded = percent_encode(value);
     // Parsers remove spaces at both ends of a header value (RFC 9110 section 5.5).
-    percent_encode(value, |index| index != 0 && index != last)
+    if encoded.starts_with(' ') {
+        encoded.replace_range(..1, "%20");
+    }
+    if encoded.ends_with(' ') {
+        encoded.replace_range(encoded.len() - 1.., "%20");
+    }
+    encoded
 }
 
 fn encode_scopes<'a>(scopes: impl Iterator<Item = &'a str>) -> String {
@@ -186,25 +196,15 @@ fn encode_scopes<'a>(scopes: impl Iterator<Item = &'a str>) -> String {
         if is_plain(scope) && !scope.contains(' ') {
             list.push_str(scope);
         } else {
-            list.push_str(&percent_encode(scope, |_| false));
+            list.extend(utf8_percent_encode(scope, ENCODED_IN_SCOPE));
         }
     }
     list
 }
 
-/// Percent-encodes `%` and all bytes except visible ASCII. A space stays if `keeps_space` is true for its byte index.
-pub(crate) fn percent_encode(value: &str, keeps_space: impl Fn(usize) -> bool) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
-    let digit = |nibble: u8| char::from(DIGITS[usize::from(nibble & 15)]);
-    let mut out = String::with_capacity(value.len());
-    for (index, byte) in value.bytes().enumerate() {
-        if (byte == b' ' && keeps_space(index)) || (byte.is_ascii_graphic() && byte != b'%') {
-            out.push(char::from(byte));
-        } else {
-            out.extend(['%', digit(byte >> 4), digit(byte)]);
-        }
-    }
-    out
+/// Percent-encodes `%` and all bytes except spaces and visible ASCII.
+pub(crate) fn percent_encode(value: &str) -> String {
+    utf8_percent_encode(value, ENCODED).collect()
 }
 
 #[cfg(test)]

@@ -4,22 +4,10 @@ use super::*;
 
 /// Decodes a value as a service does.
 fn decoded(value: &str) -> String {
-    let mut bytes = Vec::new();
-    let mut rest = value.as_bytes();
-    while let [byte, after @ ..] = rest {
-        rest = match (byte, after) {
-            (b'%', [high, low, after @ ..]) => {
-                let pair = [*high, *low];
-                bytes.push(u8::from_str_radix(str::from_utf8(&pair).unwrap(), 16).unwrap());
-                after
-            }
-            (byte, after) => {
-                bytes.push(*byte);
-                after
-            }
-        };
-    }
-    String::from_utf8(bytes).unwrap()
+    percent_encoding::percent_decode_str(value)
+        .decode_utf8()
+        .unwrap()
+        .into_owned()
 }
 
 #[test]

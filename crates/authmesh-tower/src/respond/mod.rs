@@ -92,8 +92,7 @@ impl MapRejection for Grpc {
             headers.insert(DPOP_NONCE, nonce);
         }
         // `Status-Message` of the gRPC protocol is percent-encoded, so it is always a valid header value.
-        let keeps_space = |_| true;
-        if let Ok(message) = HeaderValue::try_from(percent_encode(rejection.detail(), keeps_space)) {
+        if let Ok(message) = HeaderValue::try_from(percent_encode(rejection.detail())) {
             headers.insert(GRPC_MESSAGE, message);
         }
         if let Some(seconds) = rejection.retry_after() {

@@ -94,29 +94,10 @@ impl Request {
 
     /// The value of a form field, if present.
     pub fn field(&self, name: &str) -> Option<String> {
-        let mut found = self.body.split('&').filter_map(|pair| {
-            let (key, value) = pair.split_once('=')?;
-            (key == name).then(|| decode(value))
-        });
+        let pairs = form_urlencoded::parse(self.body.as_bytes());
+        let mut found = pairs.filter_map(|(key, value)| (key == name).then(|| value.into_owned()));
         let value = found.next()?;
         assert_eq!(found.next(), None, "{name} is repeated");
         Some(value)
     }
-}
-
-/// Decodes a form value.
-fn decode(text: &str) -> String {
-    let mut bytes = text.bytes();
-    let mut out = Vec::new();
-    while let Some(byte) = bytes.next() {
-        out.push(match byte {
-            b'+' => b' ',
-            b'%' => {
-                let hex = [bytes.next().unwrap(), bytes.next().unwrap()];
-                u8::from_str_radix(std::str::from_utf8(&hex).unwrap(), 16).unwrap()
-            }
-            byte => byte,
-        });
-    }
-    String::from_utf8(out).unwrap()
 }

@@ -3,9 +3,8 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hex::FromHex as _;
+use percent_encoding::percent_decode_str;
 use sha2::{Digest as _, Sha256};
-
-use super::uri::decode_escape;
 
 const MAX_HEADER_BYTES: usize = 16 * 1024;
 
@@ -26,7 +25,7 @@ pub fn certificate_sha256_of_header(value: &[u8]) -> Option<[u8; 32]> {
     let value = str::from_utf8(value).ok()?.trim_matches([' ', '\t']);
     let text = match value.strip_prefix(':') {
         Some(rest) => rest.strip_suffix(':')?.to_owned(),
-        None => match percent_decode(value).as_deref().and_then(pem_body) {
+        None => match pem_body(&percent_decode_str(value).decode_utf8_lossy()) {
             Some(body) => body,
             None => return forwarded_sha256(value),
         },
@@ -73,15 +72,6 @@ fn pem_body(pem: &str) -> Option<String> {
         .strip_prefix("-----BEGIN CERTIFICATE-----")?
         .strip_suffix("-----END CERTIFICATE-----")?;
     (!body.contains('-')).then(|| body.chars().filter(|c| !c.is_ascii_whitespace()).collect())
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(if byte == b'%' { decode_escape(&mut rest)? } else { byte });
-    }
-    String::from_utf8(bytes).ok()
 }
 
 #[cfg(test)]

@@ -110,7 +110,7 @@ fn normalize_escapes(path: &str) -> Option<String> {
 }
 
 /// Decodes the two hex digits after a `%`.
-pub(super) fn decode_escape(digits: &mut impl Iterator<Item = u8>) -> Option<u8> {
+fn decode_escape(digits: &mut impl Iterator<Item = u8>) -> Option<u8> {
     let mut digit = || char::from(digits.next()?).to_digit(16);
     u8::try_from(digit()? * 16 + digit()?).ok()
 }

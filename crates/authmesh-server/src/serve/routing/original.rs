@@ -12,6 +12,7 @@ use authmesh_core::possession::RequestUri;
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, percent_encode};
 
 use crate::config::is_host_label;
 
@@ -265,15 +266,7 @@ fn header_text(value: &HeaderValue) -> Cow<'_, str> {
     if let Ok(text) = value.to_str() {
         return text.trim().into();
     }
-    let mut text = String::new();
-    for byte in value.as_bytes().trim_ascii() {
-        if byte.is_ascii() {
-            text.push(char::from(*byte));
-        } else {
-            text.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    text.into()
+    percent_encode(value.as_bytes().trim_ascii(), &AsciiSet::EMPTY).into()
 }
 
 /// The scheme and authority, if any, and the path with the query.

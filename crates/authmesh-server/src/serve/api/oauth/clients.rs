@@ -9,6 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
+use percent_encoding::percent_decode_str;
 use subtle::ConstantTimeEq as _;
 
 use super::follow;
@@ -205,37 +206,18 @@ fn parse_basic(headers: &HeaderMap) -> Result<Option<(String, String)>, ClientAu
             ));
         }
     };
+    let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let credentials = value.to_str().ok().and_then(|value| {
         let (scheme, encoded) = value.split_once(' ')?;
         let decoded = STANDARD.decode(encoded.trim()).ok()?;
         let (name, secret) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
         scheme
             .eq_ignore_ascii_case("basic")
-            .then(|| (percent_decode(name), percent_decode(secret)))
+            .then(|| (decode(name), decode(secret)))
     });
     credentials.map(Some).ok_or(ClientAuthError::Unauthorized(
         "the Authorization header has no Basic credentials",
     ))
-}
-
-/// Decodes escapes of printable ASCII, such as `%2D`. Other escapes are kept, and match no name or secret.
-fn percent_decode(text: &str) -> String {
-    let mut parts = text.split('%');
-    let mut decoded = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        let byte = part.get(..2).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        match byte.filter(u8::is_ascii_graphic) {
-            Some(byte) => {
-                decoded.push(char::from(byte));
-                decoded.push_str(part.get(2..).unwrap_or_default());
-            }
-            None => {
-                decoded.push('%');
-                decoded.push_str(part);
-            }
-        }
-    }
-    decoded
 }
 
 impl ClientAuthError {
