@@ -1,10 +1,11 @@
 //! Formats output for terminals: untrusted text, times, durations, rows and tables.
 
-use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
 use authmesh_core::proto::time::Unix;
+use comfy_table::{Table, presets};
+use indicatif::HumanCount;
 use time::UtcDateTime;
 
 const MAX_SHOWN_CHARS: usize = 512;
@@ -110,15 +111,7 @@ pub(crate) fn format_validity(issued_at: Option<Unix>, expires_at: Option<Unix>,
 
 /// Formats a number with thousands separators: `1,204`.
 pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    out
+    HumanCount(number).to_string()
 }
 
 /// Formats a number with its noun: `4 keys`, `1 key`.
@@ -154,38 +147,25 @@ pub(crate) fn row(out: &mut dyn io::Write, label: &str, text: &str) -> io::Resul
 
 /// A table whose columns fit their widest cell.
 #[derive(Debug)]
-pub(crate) struct TextTable<const N: usize> {
-    rows: Vec<[String; N]>,
-}
+pub(crate) struct TextTable<const N: usize>(Table);
 
 impl<const N: usize> TextTable<N> {
     pub(crate) fn new(titles: [&str; N]) -> Self {
-        Self {
-            rows: vec![titles.map(str::to_owned)],
+        let mut table = Table::new();
+        table.load_style(presets::NOTHING).set_header(titles);
+        for column in table.column_iter_mut() {
+            column.set_padding((0, 3));
         }
+        Self(table)
     }
 
     /// Adds a row and makes its cells safe for terminals.
     pub(crate) fn row(&mut self, cells: [String; N]) {
-        self.rows.push(cells.map(|cell| sanitize(&cell)));
+        self.0.add_row(cells.map(|cell| sanitize(&cell)));
     }
 
     pub(crate) fn print(&self, out: &mut dyn io::Write) -> io::Result<()> {
-        let mut widths = [0; N];
-        for row in &self.rows {
-            for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
-            }
-        }
-        for row in &self.rows {
-            let mut line = String::new();
-            for (cell, width) in row.iter().zip(widths) {
-                // Writing into a string cannot fail.
-                let _ = write!(line, "{cell:<width$}   ");
-            }
-            writeln!(out, "{}", line.trim_end())?;
-        }
-        Ok(())
+        writeln!(out, "{}", self.0.trim_fmt())
     }
 }
 
@@ -279,11 +259,12 @@ mod tests {
         let mut table = TextTable::new(["node", "live"]);
         table.row(["a-long-name".into(), "yes".into()]);
         table.row(["b\n".into(), "no".into()]);
+        table.row(["東京".into(), "no".into()]);
         let mut out = Vec::new();
         table.print(&mut out).unwrap();
         assert_eq!(
             String::from_utf8(out).unwrap(),
-            "node          live\na-long-name   yes\nb?            no\n"
+            "node          live\na-long-name   yes\nb?            no\n東京          no\n"
         );
     }
 }

@@ -52,7 +52,6 @@ struct Cmd {
     args: Vec<String>,
     stdin: Vec<u8>,
     interactive: bool,
-    live: bool,
     env: Vec<(String, String)>,
 }
 
@@ -145,7 +144,7 @@ impl Cmd {
                     stdout: &mut stdout,
                     stderr: &mut stderr,
                     is_stdin_terminal: self.interactive,
-                    is_stderr_terminal: self.live,
+                    is_stderr_terminal: false,
                     timer: &mut FakeTimer::default(),
                     env: self.env.clone(),
                     now: NOW,

@@ -351,8 +351,7 @@ impl BulkRun<'_> {
         loop {
             let step = step(self);
             if let Step::Warning(_, warning) = &step {
-                meter.end(io)?;
-                io.note(warning)?;
+                meter.note(io, warning)?;
             }
 
             match step {
@@ -364,12 +363,11 @@ impl BulkRun<'_> {
                 }
                 Step::Retry(reason, retry_after) => {
                     let now = io.timer.elapsed();
-                    meter.end(io)?;
                     if now - *failing_since.get_or_insert(now) >= RETRY_TIMEOUT {
                         return Ok(Some(Interruption::failure(reason)));
                     }
                     if failing_since == Some(now) {
-                        io.note(&format!("{reason}. Retrying for up to 5 minutes"))?;
+                        meter.note(io, &format!("{reason}. Retrying for up to 5 minutes"))?;
                     }
                     io.timer
                         .pause(retry_after.unwrap_or_default().clamp(pause, RETRY_TIMEOUT));
@@ -377,13 +375,9 @@ impl BulkRun<'_> {
                 }
                 Step::Stop(interruption) => {
                     self.save()?;
-                    meter.end(io)?;
                     return Ok(Some(interruption));
                 }
-                Step::End => {
-                    meter.end(io)?;
-                    return Ok(None);
-                }
+                Step::End => return Ok(None),
             }
         }
     }
