@@ -70,7 +70,7 @@
 //   revoke:  sign_out, logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
 //   cluster: snapshot, cache, capacity, node, l1
-//   base:    problems, reports, telemetry, keyring, text, error, thread, limits, random, atomic_file
+//   base:    problems, reports, telemetry, keyring, text, error, thread, limits, atomic_file
 
 /// The builder and handle of a node, with its metrics and consistency checks.
 mod mesh {
@@ -140,7 +140,6 @@ mod base {
     pub mod keyring;
     pub(crate) mod limits;
     pub(crate) mod problems;
-    pub(crate) mod random;
     pub(crate) mod reports;
     pub(crate) mod telemetry;
     pub mod text;

@@ -4,10 +4,11 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use authmesh_proto::ident::EntryName;
 use highway::{HighwayHash as _, HighwayHasher, Key};
 use mini_moka::sync::Cache;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::store::ROW_OVERHEAD;
 use super::*;
-use crate::base::random::Random;
 
 /// A row with a version.
 struct Item {
@@ -327,10 +328,10 @@ fn concurrent_reads_writes_and_removals_leave_no_rows() {
         for thread in 0..4_u64 {
             let store = &store;
             scope.spawn(move || {
-                let mut random = Random(thread + 1);
+                let mut random = SmallRng::seed_from_u64(thread + 1);
                 for round in 0..20_000_u32 {
-                    let n = random.below(NAMES);
-                    match random.below(8) {
+                    let n = random.random_range(0..NAMES);
+                    match random.random_range(0..8) {
                         0 => store.insert(item(n, round)),
                         1 => store.invalidate(&key(n)),
                         2 => {
@@ -375,9 +376,9 @@ impl Zipf {
         Self(sums.collect())
     }
 
-    fn sample(&self, random: &mut Random) -> u64 {
+    fn sample(&self, random: &mut SmallRng) -> u64 {
         let all = self.0[self.0.len() - 1];
-        let at = random.next() as f64 / u64::MAX as f64 * all;
+        let at = random.random_range(0.0..all);
         self.0.partition_point(|sum| *sum < at) as u64
     }
 }
@@ -386,7 +387,7 @@ impl Zipf {
 fn hit_rate(skew: f64, shift: u64, mut read: impl FnMut(u64) -> bool) -> f64 {
     const READS: u32 = 120_000;
     let zipf = Zipf::new(20_000, skew);
-    let mut random = Random(7);
+    let mut random = SmallRng::seed_from_u64(7);
     let mut hits = 0;
     for round in 0..2 * READS {
         let moved = if round < READS { 0 } else { shift };
@@ -458,10 +459,10 @@ fn a_pool_starts_again_with_a_smaller_limit_and_grows_with_its_rows() {
 fn shared_hits(first: &Store<Item>, second: &Store<Item>) -> u32 {
     const READS: u32 = 40_000;
     let zipf = Zipf::new(4_000, 0.9);
-    let mut random = Random(7);
+    let mut random = SmallRng::seed_from_u64(7);
     let mut hits = 0;
     for round in 0..2 * READS {
-        let often = random.below(10) > 0;
+        let often = random.random_range(0..10) > 0;
         let store = if often == (round < READS) { first } else { second };
         let n = zipf.sample(&mut random);
         if version(store, n).is_some() {

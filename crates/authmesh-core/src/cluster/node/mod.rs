@@ -46,6 +46,8 @@ use authmesh_proto::revocations::{GRACE, RevocationMatch, RevocationTable};
 use authmesh_proto::statement::{self, Revocation, RevocationKey, Statement};
 use authmesh_proto::time::{Moment, Now, Unix};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -284,6 +286,11 @@ impl Node {
         let mut bytes = [0; N];
         self.ports.entropy.fill(&mut bytes);
         bytes
+    }
+
+    /// A generator for choices that need not be secret.
+    pub(crate) fn rng(&self) -> SmallRng {
+        SmallRng::from_seed(self.random())
     }
 
     pub(crate) fn machine(&self) -> MutexGuard<'_, NodeMachine> {

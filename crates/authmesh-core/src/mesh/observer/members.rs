@@ -12,11 +12,11 @@ use authmesh_proto::observe::{
     missing_elements,
 };
 use authmesh_proto::time::Unix;
+use rand::seq::IteratorRandom as _;
 
 use super::l2::{is_served, is_still_served, seconds_different};
 use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference, MAX_TRACKED};
 use super::responder::{BucketEntry, elements};
-use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
 use crate::cluster::node::Node;
 use crate::ports::GossipPeer;
@@ -100,9 +100,7 @@ async fn compare_member(
         }
     }
     let buckets = reply.differing(|channel| node.revocations().digests(channel));
-    let seed = u64::from_le_bytes(node.random());
-    // A random sample of the differing buckets.
-    let buckets = reservoir(MAX_BUCKETS, seed, buckets.into_iter());
+    let buckets = buckets.into_iter().sample(&mut node.rng(), MAX_BUCKETS);
     if !buckets.is_empty() {
         let missing = find_missing(node, member, buckets).await?;
         diffs.extend(missing.into_iter().map(Difference::Revocation));

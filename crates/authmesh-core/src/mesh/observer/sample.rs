@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use authmesh_proto::ident::EntryName;
+use rand::seq::IteratorRandom as _;
 
-use crate::base::random::reservoir;
 use crate::cluster::cache::Entry;
 use crate::verify::verifier::{VerdictEntry, VerifierState};
 
@@ -18,7 +18,7 @@ pub(super) struct Sample {
 /// Takes a uniform sample of `size` verdicts and `size` entries of the application's own cached data. This scans all
 /// of L1.
 pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
-    let seeds = [(); 2].map(|()| u64::from_le_bytes(shared.node.random()));
+    let mut rng = shared.node.rng();
     let shared = Arc::clone(shared);
     let task = tokio::task::spawn_blocking(move || {
         // Skip provider responses, which are refreshed before they expire: nodes may hold different valid values.
@@ -28,8 +28,8 @@ pub(super) async fn take(shared: &Arc<VerifierState>, size: usize) -> Sample {
             .rows()
             .filter(|entry| !entry.summary.holds_provider_responses);
         Sample {
-            verdicts: reservoir(size, seeds[0], shared.verdicts.rows()),
-            entries: reservoir(size, seeds[1], entries.map(|entry| (entry.name, entry))),
+            verdicts: shared.verdicts.rows().sample(&mut rng, size),
+            entries: entries.map(|entry| (entry.name, entry)).sample(&mut rng, size),
         }
     });
     // `Err`: the runtime is shutting down.

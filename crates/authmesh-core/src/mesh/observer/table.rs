@@ -8,9 +8,9 @@ use authmesh_proto::ident::ChannelId;
 use authmesh_proto::observe::MissingAt;
 use authmesh_proto::statement::{Revocation, RevocationKey};
 use authmesh_proto::time::Unix;
+use rand::seq::IteratorRandom as _;
 
 use super::report::{ComparisonCounts, Inconsistency, InconsistencyDetail, LastingDifference, MAX_TRACKED};
-use crate::base::random::reservoir;
 use crate::cluster::node::{Node, compare_table};
 
 /// A revocation that one side lacks. If its times change between two comparisons, it counts as a different one.
@@ -43,7 +43,7 @@ pub(super) async fn compare(
         return Vec::new();
     }
     let mut mismatches = Vec::new();
-    for channel in reservoir(sample_size, u64::from_le_bytes(node.random()), ChannelId::all()) {
+    for channel in ChannelId::all().sample(&mut node.rng(), sample_size) {
         // Skip a channel that this node is resynchronizing, which reloads its table anyway.
         if node.machine().log_reader().settled(channel).is_none() {
             continue;

@@ -12,7 +12,6 @@ use tokio::sync::oneshot;
 
 use super::{ConsistencyReport, Inconsistency, LoggedKinds, ObserveError, ObserveOptions, ObserverResponder};
 use crate::Namespace;
-use crate::base::random::reservoir;
 use crate::cluster::node::{Extension as _, Node};
 use crate::memory::{Cluster, Hub, Limits};
 use crate::mesh::handle::AuthMesh;
@@ -226,22 +225,6 @@ fn only_the_first_of_each_kind_is_logged() {
         assert!(logged.is_first(kind));
         assert!(!logged.is_first(kind));
     }
-}
-
-#[test]
-fn a_sample_is_fair() {
-    let mut taken = [0_u32; 100];
-    for seed in 0..2000 {
-        let sample = reservoir(10, seed * 7919, 0..100_usize);
-        assert_eq!(sample.len(), 10);
-        for item in sample {
-            taken[item] += 1;
-        }
-    }
-    // 200 each on average, with a deviation of 13.
-    assert!(taken.iter().all(|count| (130..=270).contains(count)), "{taken:?}");
-    assert_eq!(reservoir(10, 1, 0..3), [0, 1, 2]);
-    assert!(reservoir(0, 1, 0..3).is_empty());
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::{Context, Kind, OpenError};
 use authmesh_proto::gossip::{self, MemberInfo};
+use rand::seq::IteratorRandom as _;
 use tokio::sync::oneshot;
 
 use super::ports::split_result;
 use super::{Codec, Node};
 use crate::base::problems::kinds;
-use crate::base::random::reservoir;
 use crate::base::telemetry::{Timing, attr_value};
 use crate::ports::{DatagramSeal, GossipEvent, GossipNode, GossipPeer, GossipStream, PortError};
 
@@ -188,6 +188,6 @@ impl Node {
     pub(crate) fn random_members(&self, max_count: usize) -> Vec<GossipPeer> {
         let members = self.members_up();
         let peers = members.iter().filter_map(to_gossip_peer);
-        reservoir(max_count, u64::from_le_bytes(self.random()), peers)
+        peers.sample(&mut self.rng(), max_count)
     }
 }
