@@ -162,9 +162,10 @@ pub struct VerificationKey {
 impl VerificationKey {
     /// A key for HMACs, whose [thumbprint](Self::thumbprint) is `id`. The thumbprint is public, so `id` must be a keyed
     /// digest: the plain hash of a long secret signs the same tokens as the secret itself (RFC 2104 section 2).
+    /// `None`: the secret is empty.
     #[must_use]
-    pub fn from_secret(secret: &[u8], id: [u8; 32]) -> Self {
-        Self {
+    pub fn from_secret(secret: &[u8], id: [u8; 32]) -> Option<Self> {
+        Some(Self {
             kid: None,
             key_type: KeyType::Secret,
             alg: None,
@@ -172,8 +173,8 @@ impl VerificationKey {
             key_ops: None,
             thumbprint: id,
             public_json: r#"{"kty":"oct"}"#.into(),
-            material: DecodingKey::from_secret(secret),
-        }
+            material: DecodingKey::from_secret(secret).ok()?,
+        })
     }
 
     /// The key ID (`kid`), if the JWK has one.

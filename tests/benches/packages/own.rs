@@ -23,7 +23,7 @@ pub(crate) fn token(user: usize) -> String {
         "sub": format!("user-{user:08}"), "jti": format!("{user:032x}"), "token_type": "access",
         "iat": now() - 10, "exp": now() + 7_200,
     });
-    let key = EncodingKey::from_secret(SECRET.as_bytes());
+    let key = EncodingKey::from_secret(SECRET.as_bytes()).unwrap();
     jsonwebtoken::encode(&Header::default(), &claims, &key).unwrap()
 }
 

@@ -79,13 +79,13 @@ fn check_hmac(signing_input: &str) {
     let Ok(algorithm) = algorithm else { return };
     let any_algorithm = AlgorithmSet::ALL.iter().chain(Algorithm::HMAC).collect();
     let verifies = |key: &VerificationKey, secret: &[u8], hmac: Algorithm| {
-        let secret = EncodingKey::from_secret(secret);
+        let secret = EncodingKey::from_secret(secret).unwrap();
         let signature = jsonwebtoken::crypto::sign(signing_input.as_bytes(), &secret, hmac.name().parse().unwrap());
         let token = format!("{unsigned}{}", signature.unwrap());
         key.verify(&CompactJws::parse_with_hmac(&token).unwrap(), any_algorithm)
             .is_ok()
     };
-    let key = VerificationKey::from_secret(SECRET, [0; 32]);
+    let key = VerificationKey::from_secret(SECRET, [0; 32]).unwrap();
     let public_bytes = authmesh_jose::base64url::decode(PAIR.jwk(KID)["x"].as_str().unwrap().as_bytes()).unwrap();
     for hmac in Algorithm::HMAC {
         assert_eq!(verifies(&key, SECRET, hmac), hmac == algorithm);

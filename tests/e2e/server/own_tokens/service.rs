@@ -23,7 +23,7 @@ fn sign(kind: &str, user: &str, device: &str) -> String {
     jsonwebtoken::encode(
         &Header::default(),
         &claims,
-        &EncodingKey::from_secret(SECRETS[0].as_bytes()),
+        &EncodingKey::from_secret(SECRETS[0].as_bytes()).unwrap(),
     )
     .unwrap()
 }

@@ -23,9 +23,9 @@ pub enum LocalKey {
 }
 
 impl LocalKey {
-    fn to_verification_key(&self, node: &Node) -> VerificationKey {
+    fn to_verification_key(&self, node: &Node) -> Option<VerificationKey> {
         match self {
-            Self::Public(key) => key.clone(),
+            Self::Public(key) => Some(key.clone()),
             // The digest is keyed by the key ring, so all nodes agree on it, and it reveals nothing about the secret.
             Self::Secret(secret) => {
                 let digest = node.codec.namer.digest(&[b"signing secret", secret]);
@@ -66,7 +66,7 @@ impl Issuer {
     pub(crate) fn set_local_keys(&self, node: &Node, keys: &[LocalKey]) {
         let parsed = ParsedJwks {
             jwks: Arc::new(KeySet::ignoring_kids(
-                keys.iter().map(|key| key.to_verification_key(node)),
+                keys.iter().filter_map(|key| key.to_verification_key(node)),
             )),
             shared: Arc::new(JwksRecord {
                 generation: self.jwks_version() + 1,

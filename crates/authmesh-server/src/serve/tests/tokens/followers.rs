@@ -487,7 +487,7 @@ async fn the_sdk_signs_a_caller_out_of_the_token_records() {
 
 fn own_token(kind: &str) -> String {
     let claims = json!({ "sub": "ann", "kind": kind, "iat": now(), "exp": now() + 600 });
-    let key = jsonwebtoken::EncodingKey::from_secret(OWN_SECRET.as_bytes());
+    let key = jsonwebtoken::EncodingKey::from_secret(OWN_SECRET.as_bytes()).unwrap();
     jsonwebtoken::encode(&jsonwebtoken::Header::default(), &claims, &key).unwrap()
 }
 
