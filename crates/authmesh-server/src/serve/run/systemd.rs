@@ -1,4 +1,6 @@
 //! Tells systemd that the server has started, for units with `Type=notify` (sd_notify(3)).
+//!
+//! The `sd-notify` crate cannot reach an abstract socket, which the protocol allows.
 
 /// Does nothing unless a service manager has set `NOTIFY_SOCKET`.
 pub(crate) fn notify_started() {

@@ -418,6 +418,9 @@ impl Row<'_> {
 }
 
 /// Iterates over rows. Quoted cells may contain separators, line breaks and doubled quotes (RFC 4180).
+///
+/// The `csv` crate does not report wrong quoting: it reads `"a"b` as the ID `ab`, and an unclosed quote swallows the
+/// remaining rows. It also splits a quoted cell that follows a space.
 struct Rows<'a> {
     /// The text that has not been parsed yet. It begins in line `line`.
     rest: &'a str,
