@@ -29,6 +29,7 @@ mod sentinel;
 mod server;
 mod several_primaries;
 mod stamps;
+mod stored_data;
 mod stray_sentinels;
 mod survey;
 mod tracking;

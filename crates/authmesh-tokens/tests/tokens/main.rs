@@ -44,5 +44,7 @@ mod setup;
 mod sign_outs;
 mod signing;
 #[cfg(feature = "sql")]
+mod stored_data;
+#[cfg(feature = "sql")]
 mod stores;
 mod verifiable;
