@@ -15,6 +15,7 @@ type outcome int
 const (
 	outcomeNone outcome = iota
 	outcomeNoResponse
+	// outcomeTooOld means that the address has no such endpoint, usually because of a wrong path or proxy.
 	outcomeTooOld
 	outcomeRefused
 	outcomeUndecided
@@ -64,7 +65,7 @@ func decide(kind callKind, r *response, earlier outcome, hasNext, expectsCoheren
 func classify(kind callKind, r *response) outcome {
 	switch status := r.status; {
 	case status == http.StatusOK && kind == verifyCall && r.Active != nil:
-		if *r.Active && r.isBlind() {
+		if *r.Active && r.Blind {
 			return outcomeBlind
 		}
 		return outcomeAnswer
@@ -75,8 +76,6 @@ func classify(kind callKind, r *response) outcome {
 		return outcomeAnswer
 	case status == http.StatusAccepted && kind == verifyCall && r.Pending:
 		return outcomePending
-	case r.rejectsTokensOnly:
-		return outcomeTooOld
 	case status == http.StatusBadRequest && r.ErrorDescription != "":
 		return outcomeInvalid
 	case status == http.StatusNotFound && r.ErrorDescription == "":

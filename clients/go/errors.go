@@ -24,7 +24,7 @@ const (
 )
 
 var (
-	// ErrSetup accompanies [ErrUnavailable] if someone has to correct the configuration or upgrade the nodes.
+	// ErrSetup accompanies [ErrUnavailable] if someone has to correct the configuration.
 	ErrSetup = errors.New("authmesh is not set up correctly")
 	// ErrClosed accompanies [ErrUnavailable] after [Mesh.Close].
 	ErrClosed = errors.New("the mesh is closed")

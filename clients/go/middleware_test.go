@@ -183,14 +183,3 @@ func TestAMalformedBearerTokenIsNotAnonymous(t *testing.T) {
 	RequireToken(followNode(t, newNode(t)), Optional())(http.NotFoundHandler()).ServeHTTP(recorder, request)
 	expectEqual(t, "status", recorder.Code, http.StatusUnauthorized)
 }
-
-func TestRequiredClaimsNeedANodeThatReportsHiddenOnes(t *testing.T) {
-	node := newNode(t)
-	f := followNode(t, node)
-	node.setVerify(replyWith(object{"claims": object{"roles": "admin", "scope": "read"}, "blind": nil}))
-	for range 2 {
-		expectEqual(t, "status", serveWith(f.Mesh, "Authorization: Bearer a", RolesAny("admin")).Code, 503)
-	}
-	f.expect("a", nil, Scopes("read"))
-	expectEqual(t, "warnings", f.timesLogged("upgrade the nodes"), 1)
-}

@@ -65,12 +65,7 @@ func (x *miss) run(token string, key callKey) (*verdict, error) {
 }
 
 func (x *miss) send(a attempt) *response {
-	timeout := x.mesh.timing.shortCall
-	isLastNode := len(a.tried) >= len(x.mesh.nodes.all)
-	if isLastNode && !x.mesh.nodes.hasTimeouts.Load() {
-		timeout = x.mesh.timing.longCall
-	}
-	return x.post(a.node, verifyPath, fastWait, timeout)
+	return x.post(a.node, verifyPath, fastWait, x.mesh.timing.shortCall)
 }
 
 func (x *miss) wait(pending *response) (*response, error) {
@@ -85,10 +80,6 @@ func (x *miss) wait(pending *response) (*response, error) {
 		}
 	}
 	r := x.post(pending.node, slowVerifyPath, slowWait, m.timing.longCall)
-	if classify(verifyCall, r) == outcomeTooOld {
-		// A load balancer has chosen an old node this time.
-		r = x.post(pending.node, verifyPath, 0, m.timing.longCall)
-	}
 	if classify(verifyCall, r) == outcomePending {
 		return nil, errStillPending
 	}

@@ -53,8 +53,6 @@ type nodeList struct {
 	streaming, lastCoherent atomic.Pointer[node]
 	// lastStream is the last node that has sent all revocations, even if it is blind. It is never nil.
 	lastStream atomic.Pointer[node]
-	// hasTimeouts says that the node of the latest stream responds within a call's timeout_ms.
-	hasTimeouts atomic.Bool
 }
 
 func (l *nodeList) after(n *node, steps int) *node { return l.all[(n.index+steps)%len(l.all)] }
@@ -125,7 +123,7 @@ func (l *nodeList) learn(r *response, o outcome, expectsCoherent bool) {
 	case o == outcomeAnswer:
 		l.lastCoherent.Store(r.node)
 	case o == outcomeTooOld, o == outcomeBlind && !expectsCoherent && r.Receipt == nil:
-		// In an old or blind cluster, every request is a miss, and would need a new connection.
+		// At a wrong address or in a blind cluster, every request is a miss, and would need a new connection.
 	case o <= outcomeBlind:
 		r.transport.retire()
 	}

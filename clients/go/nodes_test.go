@@ -17,7 +17,7 @@ import (
 
 var (
 	blindVerdict = replyWith(object{"blind": true, "stale": true, "ttl_ms": 0})
-	unconfirmed  = replyWith(object{"receipt": object{"state": "unconfirmed"}})
+	unconfirmed  = replyWith(object{"receipt": object{"state": "unconfirmed", "retryable": true}})
 )
 
 func TestDecisionsAgreeWithTheVectors(t *testing.T) {
@@ -158,11 +158,11 @@ func TestASingleAddressGetsThreeAttemptsOnNewConnections(t *testing.T) {
 	}
 }
 
-func TestAnOldNodeKeepsItsConnections(t *testing.T) {
+func TestAWrongAddressKeepsItsConnections(t *testing.T) {
 	node := newNode(t)
 	f := followNode(t, node)
 	node.setVerify(respond(404, ""))
-	f.expect("alice", errTooOld)
+	f.expect("alice", ErrSetup)
 	expectEqual(t, "is connected", f.calls.fast.transports[0].Load() != nil, true)
 }
 
@@ -202,7 +202,7 @@ func (f *fixture) slowQueues() int {
 
 func TestASlowIssuerDelaysOnlyItsOwnTokens(t *testing.T) {
 	t.Parallel()
-	node := newNode(t, withTimeouts)
+	node := newNode(t)
 	f := followNode(t, node)
 	node.setVerify(waitsFor(hang))
 	for i := range maxWaiting {
@@ -222,7 +222,7 @@ func TestASlowIssuerDelaysOnlyItsOwnTokens(t *testing.T) {
 }
 
 func TestSlowQueuesAreBoundedAndDroppedWhenIdle(t *testing.T) {
-	node := newNode(t, withTimeouts)
+	node := newNode(t)
 	f := followNode(t, node)
 	node.setVerify(waitsFor(replyWith(nil)))
 	for i := range maxSlowQueues + 3 {
@@ -235,7 +235,7 @@ func TestSlowQueuesAreBoundedAndDroppedWhenIdle(t *testing.T) {
 }
 
 func TestAWaitingNodeIsNoOutage(t *testing.T) {
-	node := newNode(t, withTimeouts)
+	node := newNode(t)
 	f := followNode(t, node)
 	f.expect("slow", nil)
 	f.advance(time.Minute)
@@ -243,18 +243,6 @@ func TestAWaitingNodeIsNoOutage(t *testing.T) {
 		node.setVerify(waitsFor(s))
 		f.expect("slow", ErrUnavailable)
 	}
-}
-
-func TestASlowCallThatReachesAnOldNodeIsRepeatedWithoutATimeout(t *testing.T) {
-	node := newNode(t, withTimeouts)
-	f := followNode(t, node)
-	node.setVerify(waitsFor(func(w http.ResponseWriter, r *http.Request, _ object) {
-		node.setVerify(replyWith(nil))
-		http.NotFound(w, r)
-	}))
-	f.expect("slow", nil)
-	calls := node.calls()
-	expectEqual(t, "timeout_ms", fmt.Sprint(calls[0].Timeout, calls[1].Timeout, calls[2].Timeout), "50 10000 0")
 }
 
 // answerSlowly responds to one DNS query over TCP (RFC 1035). Every name has the address 127.0.0.1.

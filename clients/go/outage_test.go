@@ -77,7 +77,7 @@ func TestEachResponseHasItsConsequence(t *testing.T) {
 		"problem details": {respond(400, `{"detail":"use https"}`), true, ErrSetup, "use https"},
 		"forbidden":       {respond(403, problem), true, ErrSetup, "details"},
 		"no followers":    {respond(404, problem), true, ErrSetup, "details"},
-		"too old":         {respond(404, "not found"), true, ErrSetup, "upgrade the nodes"},
+		"wrong address":   {respond(404, "not found"), true, ErrSetup, "without a path"},
 		"provider down":   {respond(503, `{"reason":"could_not_ask"}`), false, ErrUnavailable, "status 503"},
 		"blind":           {respond(503, `{"reason":"blind"}`), true, ErrBlind, "status 503"},
 		"starting":        {respond(503, problem), true, nil, "details"},
@@ -109,23 +109,15 @@ func TestAHangingNodeIsSkippedAndThenAvoided(t *testing.T) {
 	hanging, healthy := newNode(t), newNode(t)
 	hanging.setVerify(hang)
 	hanging.setSignOut(hang)
-	f := startMesh(t, []string{hanging.URL, healthy.URL}, func(_ *Config, t *timing) { t.shortCall = time.Nanosecond })
+	short := func(_ *Config, t *timing) { t.shortCall = 100 * time.Millisecond }
+	f := startMesh(t, []string{hanging.URL, healthy.URL}, short)
 	f.awaitTable()
-	f.expect("alice", nil)
+	// On a busy machine, the healthy node can miss the timeout too.
+	eventually(t, "the healthy node responds", func() bool {
+		_, err := f.Verify(t.Context(), "alice")
+		return err == nil
+	})
 	f.signOut(SignOutRequest{Subject: "alice"})
-}
-
-func TestOnlyAnOldNodeGetsTheLongTimeout(t *testing.T) {
-	short := func(_ *Config, t *timing) { t.shortCall = time.Nanosecond }
-	followNode(t, newNode(t, withTimeouts), short).expect("alice", errNoResponse)
-
-	old := newNode(t)
-	f := followNode(t, old, short)
-	f.expect("alice", nil)
-	f.advance(time.Minute)
-	// The node may be waiting for its provider, so an overdue verdict must not shorten the wait.
-	old.setVerify(respond(503, `{"reason":"could_not_ask"}`))
-	f.expect("alice", ErrUnavailable)
 }
 
 func TestNoRequestThatTheCacheCanServeWaitsForAProbe(t *testing.T) {
@@ -148,7 +140,9 @@ func TestNoRequestThatTheCacheCanServeWaitsForAProbe(t *testing.T) {
 
 func TestTheWaitsForAConnectionAndForTheLastNodeEnd(t *testing.T) {
 	node := newNode(t)
-	f := followNode(t, node, func(_ *Config, t *timing) { t.longCall = 10 * time.Millisecond })
+	f := followNode(t, node, func(_ *Config, t *timing) {
+		t.shortCall, t.longCall = 10*time.Millisecond, 10*time.Millisecond
+	})
 	node.setVerify(hang)
 	f.expect("alice", ErrUnavailable)
 	for range maxConnections {

@@ -80,15 +80,15 @@ func TestASignOutOrCloseOvertakesARefreshToken(t *testing.T) {
 	expectResult(t, pending, ErrClosed)
 }
 
-func TestARefreshTokenSkipsAnOldNode(t *testing.T) {
-	old, upgraded := newNode(t), newNode(t, withStream(respond(503, "")))
-	f := startMesh(t, []string{old.URL, upgraded.URL})
+func TestARefreshTokenSkipsAWrongAddress(t *testing.T) {
+	wrong, right := newNode(t), newNode(t, withStream(respond(503, "")))
+	f := startMesh(t, []string{wrong.URL, right.URL})
 	f.awaitTable()
-	old.setVerify(respond(404, ""))
+	wrong.setVerify(respond(404, ""))
 	expectResult(t, f.beginRefresh("ann"), nil)
-	upgraded.setVerify(respond(404, ""))
+	right.setVerify(respond(404, ""))
 	err := <-f.beginRefresh("ann")
 	expectEqual(t, "the reason", ReasonOf(err), ErrUnavailable)
-	expectContains(t, err, "upgrade the nodes")
+	expectContains(t, err, "without a path")
 	expectEqual(t, "ready", f.Status().Ready, true)
 }

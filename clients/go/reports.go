@@ -50,9 +50,7 @@ type reporter struct {
 	process      string
 	sequence     uint64
 	acknowledged reportCounts
-	// isUnsupported says that the node takes no reports. That can change only with a new stream.
-	isUnsupported bool
-	isClosing     bool
+	isClosing    bool
 }
 
 func newReporter(m *Mesh) *reporter {
@@ -81,7 +79,6 @@ func (r *reporter) run(ctx context.Context) {
 			return
 		case <-newStream:
 			newStream = nil
-			r.isUnsupported = false
 			timer.Reset(withJitter(timing.firstReport))
 		case <-timer.C:
 			r.reportAndCheckSetup(ctx)
@@ -97,7 +94,7 @@ func withJitter(d time.Duration) time.Duration {
 
 func (r *reporter) reportAndCheckSetup(ctx context.Context) {
 	m := r.mesh
-	if (!r.isUnsupported && r.report(ctx)) || m.setupError.Load() == nil {
+	if r.report(ctx) || m.setupError.Load() == nil {
 		return
 	}
 	// A service that is not ready gets no requests, so only a call of its own can show that the error has passed.
@@ -118,7 +115,6 @@ func (r *reporter) report(ctx context.Context) bool {
 		reply := r.send(ctx, m.nodes.after(first, i), m.timing.shortCall)
 		switch {
 		case reply.status != http.StatusOK:
-			r.isUnsupported = i == 0 && reply.status == http.StatusNotFound
 			return false
 		case reply.Problem == "":
 			m.recordSetup(nil)
@@ -171,7 +167,7 @@ func (r *reporter) send(ctx context.Context, n *node, timeout time.Duration) *re
 // close sends the last report. It must run after run has returned.
 func (r *reporter) close() {
 	r.isClosing = true
-	if m := r.mesh; !r.isUnsupported && m.state.view.Load().table != nil {
+	if m := r.mesh; m.state.view.Load().table != nil {
 		r.send(context.Background(), m.nodes.lastStream.Load(), m.timing.lastReport)
 	}
 	r.pool.close()

@@ -112,27 +112,15 @@ func TestARefusalMakesTheMeshUnreadyAndAnOutageChangesNothing(t *testing.T) {
 	}
 }
 
-func TestAnOldNodeGetsOneReportPerStreamAndItsRefusalClearsWithoutTraffic(t *testing.T) {
+func TestARefusalClearsWithoutTrafficAlthoughReportsFail(t *testing.T) {
 	t.Parallel()
-	node := newNode(t)
+	node := newNode(t, func(n *scriptedNode) { n.onReport, n.onVerify = respond(502, ""), respond(403, "") })
 	f := followNode(t, node, reportOften)
-	f.deliver(node, object{})
-	node.nextReport(t)
-	node.setVerify(respond(403, ""))
-	hasArrived := make(chan struct{}, 1000)
-	node.setReport(func(w http.ResponseWriter, r *http.Request, _ object) {
-		hasArrived <- struct{}{}
-		http.NotFound(w, r)
-	})
-	eventually(t, "a report arrives", func() bool { return len(hasArrived) > 0 })
 	f.expect("alice", ErrSetup)
 	node.awaitCalls(t, 3*maxAttemptsAtOneAddress)
 	expectEqual(t, "ready", f.Status().Ready, false)
 	node.setVerify(inactive("malformed"))
 	f.awaitReady(true)
-	expectEqual(t, "reports", len(hasArrived), 1)
-	node.endStreams()
-	eventually(t, "the next stream reports", func() bool { return len(hasArrived) == 2 })
 }
 
 func TestBlindTimeStartsAfterTheFirstLease(t *testing.T) {

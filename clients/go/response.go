@@ -19,7 +19,6 @@ const (
 
 var (
 	errNoResponse = errors.New("no node responds")
-	errTooOld     = errors.New("upgrade the nodes")
 	errNotANode   = errors.New("the response is not from authmesh: " + addressHint)
 )
 
@@ -34,8 +33,6 @@ type response struct {
 	err    error
 	// plainText is the body, if that is a short explanation instead of JSON.
 	plainText string
-	// rejectsTokensOnly says that the node is too old for that option of a sign-out.
-	rejectsTokensOnly bool
 	responseBody
 }
 
@@ -53,7 +50,7 @@ type responseBody struct {
 	ExpiresIn   *float64       `json:"expires_in_ms"`
 	Leeway      float64        `json:"leeway_ms"`
 	Stale       bool           `json:"stale"`
-	Blind       *bool          `json:"blind"`
+	Blind       bool           `json:"blind"`
 	Reason      string         `json:"reason"`
 	Description string         `json:"description"`
 
@@ -101,11 +98,6 @@ func (r *response) discardIfIncomplete(kind callKind) {
 	}
 }
 
-func (r *response) isBlind() bool {
-	// Old nodes do not tell their own blindness from a stale response of the provider.
-	return *cmp.Or(r.Blind, &r.Stale)
-}
-
 // explain says what went wrong, in the node's own words if it has sent any.
 func (r *response) explain() string {
 	switch text := cmp.Or(r.ErrorDescription, r.Detail, r.plainText); {
@@ -126,11 +118,7 @@ func (r *response) failure(o outcome) error {
 	case outcomeRefused:
 		return setupError("%s: %s", r.node.host, r.explain())
 	case outcomeTooOld:
-		if r.rejectsTokensOnly {
-			return setupError("%s is too old for the option TokensOnly: upgrade the nodes", r.node.host)
-		}
-		err := setupError("%s has no %s: %s", r.node.host, r.path, r.explain())
-		return fmt.Errorf("%w: %w, and %s", err, errTooOld, addressHint)
+		return setupError("%s has no %s: %s: check the proxy, and %s", r.node.host, r.path, r.explain(), addressHint)
 	}
 	reason := ErrUnavailable
 	if r.Reason == "blind" {

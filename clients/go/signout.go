@@ -66,7 +66,7 @@ type Receipt struct {
 	Succeeded bool `json:"succeeded"`
 	// Retryable says that the sign-out has not succeeded, and that repeating it can help.
 	Retryable bool `json:"retryable"`
-	// Failure says why the sign-out has not succeeded. Older nodes leave it empty.
+	// Failure says why the sign-out has not succeeded.
 	Failure string `json:"failure,omitempty"`
 	// Complete says that no effect has the status "warning" or "failed".
 	Complete bool `json:"complete"`
@@ -96,7 +96,7 @@ type Effect struct {
 	Time int64 `json:"time,omitzero"`
 }
 
-// A receivedReceipt is a Receipt that fills in the fields that a node does not send.
+// A receivedReceipt is a Receipt that fills in Raw and Complete.
 type receivedReceipt struct {
 	Receipt
 	// err says that a field has the wrong type.
@@ -110,7 +110,6 @@ func (r *receivedReceipt) UnmarshalJSON(data []byte) error {
 	r.Raw = slices.Clone(data)
 	if r.err = json.Unmarshal(data, &r.Receipt); r.err == nil {
 		r.Complete = len(r.shortfalls()) == 0
-		r.inferOutcome()
 	}
 	return nil
 }
@@ -126,7 +125,7 @@ func (m *Mesh) SignOut(ctx context.Context, request SignOutRequest) (Receipt, er
 	if err := request.Validate(); err != nil {
 		return Receipt{}, &SignOutError{Err: err}
 	}
-	receipt, err := m.sendSignOut(ctx, signOutPath, request, request.TokensOnly)
+	receipt, err := m.sendSignOut(ctx, signOutPath, request)
 	if err == nil && !receipt.Complete {
 		m.logger.log().Warn("authmesh: a sign-out is not complete", "effects", receipt.shortfalls())
 	}
@@ -164,19 +163,11 @@ type callerRequest struct {
 func (m *Mesh) signOutCaller(
 	ctx context.Context, kind identity.Kind, claims Claims, options SignOutOptions,
 ) (Receipt, error) {
-	receipt, err := m.sendSignOut(ctx, signOutPath+"/"+kind.Name, callerRequest{claims, options}, options.TokensOnly)
-	if errors.Is(err, errTooOld) && !options.TokensOnly {
-		var request SignOutRequest
-		if request, err = equivalentRequest(m.state.view.Load(), kind, claims, options.Why); err != nil {
-			return Receipt{}, errorWithoutReceipt(err)
-		}
-		receipt, err = m.sendSignOut(ctx, signOutPath, request, false)
-	}
-	return receipt, err
+	return m.sendSignOut(ctx, signOutPath+"/"+kind.Name, callerRequest{claims, options})
 }
 
 // sendSignOut calls a node and applies the revocations. It fails unless the sign-out has succeeded.
-func (m *Mesh) sendSignOut(ctx context.Context, path string, request any, isTokensOnly bool) (Receipt, error) {
+func (m *Mesh) sendSignOut(ctx context.Context, path string, request any) (Receipt, error) {
 	if m.isClosed.Load() {
 		return Receipt{}, errorWithoutReceipt(errMeshClosed)
 	}
@@ -189,8 +180,6 @@ func (m *Mesh) sendSignOut(ctx context.Context, path string, request any, isToke
 		defer cancel(nil)
 		go m.nodes.cancelForBetterNode(ctx, cancel, a, m.timing.shortCall)
 		r := m.signOuts.post(ctx, a.node, path, request, m.timing.signOut)
-		// An older node does not say which field is unknown.
-		r.rejectsTokensOnly = isTokensOnly && strings.Contains(r.ErrorDescription, "unknown field")
 		// The revocations hold even if the call goes on to another node.
 		if r.status == http.StatusOK && r.Key != "" {
 			m.state.applySignOut(r.Key, r.Marks)

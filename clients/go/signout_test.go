@@ -3,7 +3,6 @@ package authmesh
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"testing"
 	"time"
 )
@@ -55,7 +54,7 @@ func TestAReceiptSaysWhatIsMissing(t *testing.T) {
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "true <nil> 0")
 
 	effects := []object{{"name": "clock", "status": "warning", "time": issuedAt}}
-	node.setSignOut(replyWith(object{"receipt": object{"state": "committed", "effects": effects, "missing": 1}}))
+	node.setSignOut(replyWith(object{"receipt": object{"state": "committed", "succeeded": true, "effects": effects, "missing": 1}}))
 	receipt, err = f.SignOut(t.Context(), SignOutRequest{Subject: "bob"})
 	expectEqual(t, "outcome", fmt.Sprint(receipt.Complete, err, f.timesLogged("not complete")), "false <nil> 1")
 	expectContains(t, string(receipt.Raw), "missing")
@@ -92,16 +91,10 @@ func TestASignOutNeedsOneTarget(t *testing.T) {
 }
 
 type signOutVectors struct {
-	Issuers  any
 	Receipts []struct {
 		Receipt              object
 		Succeeded, Retryable bool
 	}
-	OldNodes []struct {
-		Kind    string
-		Claims  Claims
-		Request SignOutRequest
-	} `json:"old_nodes"`
 }
 
 func expectFailure(t *testing.T, err error, hasReceipt, isRetryable bool) {
@@ -150,40 +143,9 @@ func TestAnErrorWithoutAReceiptSaysWhetherRepeatingCanHelp(t *testing.T) {
 	expectFailure(t, err, false, false)
 }
 
-func TestAnOldNodeGetsOnlyAnEquivalentRequest(t *testing.T) {
-	node, vectors := newNode(t), readVectors[signOutVectors](t, "sign_outs")
-	f := followNode(t, node)
-	f.deliver(node, object{"issuers": vectors.Issuers})
-	node.setSignOut(func(w http.ResponseWriter, r *http.Request, reply object) {
-		if r.PathValue("kind") != "" {
-			http.NotFound(w, r)
-			return
-		}
-		replyWith(nil)(w, r, reply)
-	})
-	for _, v := range vectors.OldNodes {
-		call := f.SignOutUser
-		if v.Kind == "session" {
-			call = f.SignOutSession
-		}
-		if _, err := call(t.Context(), v.Claims, ""); v.Request == (SignOutRequest{}) {
-			expectFailure(t, err, false, false)
-		} else {
-			expectEqual(t, "error", err, nil)
-		}
-		node.locked(func() { expectEqual(t, "request", node.lastSignOut, v.Request) })
-	}
-}
-
-func TestTokensOnlyNeedsANodeThatKnowsIt(t *testing.T) {
-	old, current := newNode(t), newNode(t)
-	old.setSignOut(respond(400, `{"error_description":"the body has a missing or unknown field"}`))
-	options := SignOutOptions{Why: "logout", TokensOnly: true}
-	_, err := followNode(t, old).SignOutUserWith(t.Context(), Claims{}, options)
-	expectFailure(t, err, false, false)
-	expectContains(t, err, "too old for the option TokensOnly")
-	_, err = startMesh(t, []string{old.URL, current.URL}).SignOutSessionWith(t.Context(), Claims{}, options)
+func TestTheOptionsOfASignOutReachTheNode(t *testing.T) {
+	node := newNode(t)
+	_, err := followNode(t, node).SignOutSessionWith(t.Context(), Claims{}, SignOutOptions{Why: "logout", TokensOnly: true})
 	expectEqual(t, "error", err, nil)
-	want := SignOutRequest{Why: "logout", TokensOnly: true}
-	current.locked(func() { expectEqual(t, "request", current.lastSignOut, want) })
+	node.locked(func() { expectEqual(t, "request", node.lastSignOut, SignOutRequest{Why: "logout", TokensOnly: true}) })
 }

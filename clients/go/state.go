@@ -75,7 +75,7 @@ func (s *state) cursor() string {
 func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 	s.update(func(w *view) bool {
 		now := s.now()
-		hasChanged := t.apply(msg, hasTags, now)
+		hasChanged := t.apply(msg, now)
 		if msg.Past > 0 {
 			w.early.deleteFunc(func(m *mark) bool { return m.expires <= msg.Past })
 		}
@@ -91,7 +91,7 @@ func (s *state) apply(t *table, msg *message, sentAt instant, hasTags bool) {
 				w.leaseEnd = now
 			}
 		}
-		w.pointers, w.withdrawn, w.issuers, w.tags = t.pointers, t.withdrawn, t.issuers, t.tags
+		w.pointers, w.withdrawn, w.tags = t.pointers, t.withdrawn, t.tags
 
 		if msg.Until != nil && !s.isClosed {
 			if end := sentAt.add(fromMilliseconds(*msg.Until)); now.before(end) {

@@ -177,7 +177,6 @@ func (s *session) receive(data []byte) error {
 		}
 		s.table = s.state.tableFor(msg.Key)
 		s.state.clearFailure(s.node.host)
-		s.nodes.hasTimeouts.Store(msg.Timeouts)
 	}
 
 	if msg.Until != nil {

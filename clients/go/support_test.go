@@ -87,10 +87,9 @@ func hold() (s script, release func()) {
 type scriptedNode struct {
 	*httptest.Server
 
-	mu          sync.Mutex
-	key         string
-	hasTimeouts bool
-	// tags is nil on an old node.
+	mu  sync.Mutex
+	key string
+	// tags is nil on a node that is still fetching a JWKS.
 	tags                []string
 	lease               time.Duration
 	history             []object
@@ -130,8 +129,6 @@ func newNode(t testing.TB, setUp ...func(*scriptedNode)) *scriptedNode {
 func withLease(d time.Duration) func(*scriptedNode) { return func(n *scriptedNode) { n.lease = d } }
 
 func withStream(s script) func(*scriptedNode) { return func(n *scriptedNode) { n.onStream = s } }
-
-func withTimeouts(n *scriptedNode) { n.hasTimeouts = true }
 
 // withTags gives all verdicts the first tag.
 func withTags(tags ...string) func(*scriptedNode) { return func(n *scriptedNode) { n.tags = tags } }
@@ -190,7 +187,7 @@ func (n *scriptedNode) stream(w http.ResponseWriter, r *http.Request) {
 	n.locked(func() {
 		n.cursors = append(n.cursors, r.Header.Get("Last-Event-ID"))
 		if override = n.onStream; override == nil {
-			messages <- object{"key": n.key, "timeouts": n.hasTimeouts}
+			messages <- object{"key": n.key}
 			for _, msg := range n.history {
 				messages <- msg
 			}
@@ -249,7 +246,7 @@ func (n *scriptedNode) signOut(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	json.Unmarshal(body, &request)
 	reply := revocationOf(request.Subject + request.Token)
-	reply["receipt"] = object{"state": "committed", "effects": []Effect{{Name: "revoked", Status: "done"}}}
+	reply["receipt"] = object{"state": "committed", "succeeded": true, "effects": []Effect{{Name: "revoked", Status: "done"}}}
 	var s script
 	n.locked(func() { n.lastSignOut, s, reply["key"] = request, n.onSignOut, n.key })
 	s(w, r, reply)

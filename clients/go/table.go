@@ -2,18 +2,16 @@ package authmesh
 
 import "slices"
 
-// A message is one event of the stream. The node applies the rules for lifetimes, so they are not read.
+// A message is one event of the stream. The node applies the rules for issuers and lifetimes, so they are not read.
 type message struct {
-	Key       string       `json:"key"`
-	Issuers   []issuerRule `json:"issuers"`
-	Past      int64        `json:"past"`
-	Marks     []mark       `json:"marks"`
-	Pointers  []string     `json:"claims"`
-	Withdrawn []string     `json:"withdrawn"`
-	Tags      []string     `json:"tags"`
-	Timeouts  bool         `json:"timeouts"`
-	Cursor    string       `json:"cursor"`
-	Until     *float64     `json:"until"`
+	Key       string   `json:"key"`
+	Past      int64    `json:"past"`
+	Marks     []mark   `json:"marks"`
+	Pointers  []string `json:"claims"`
+	Withdrawn []string `json:"withdrawn"`
+	Tags      []string `json:"tags"`
+	Cursor    string   `json:"cursor"`
+	Until     *float64 `json:"until"`
 }
 
 func (m *message) grantsLease() bool {
@@ -28,14 +26,13 @@ type table struct {
 	pointers []string
 	// withdrawn has the names of revoked signing keys that are no longer in the JWKS.
 	withdrawn   []string
-	issuers     []issuerRule
 	tags        *tagSet
 	prunedUntil int64
 	cursor      string
 }
 
-// apply reports whether the message can affect a verdict. hasTags says that its stream has sent tags.
-func (t *table) apply(msg *message, hasTags bool, now instant) (hasChanged bool) {
+// apply reports whether the message can affect a verdict.
+func (t *table) apply(msg *message, now instant) (hasChanged bool) {
 	if msg.Past > t.prunedUntil {
 		t.prunedUntil = msg.Past
 		t.marks.deleteFunc(func(m *mark) bool { return m.expires <= msg.Past })
@@ -53,9 +50,6 @@ func (t *table) apply(msg *message, hasTags bool, now instant) (hasChanged bool)
 		hasChanged = true
 	}
 
-	if msg.Issuers != nil {
-		t.issuers = msg.Issuers
-	}
 	if msg.Cursor != "" {
 		t.cursor = msg.Cursor
 	}
@@ -63,9 +57,6 @@ func (t *table) apply(msg *message, hasTags bool, now instant) (hasChanged bool)
 	before := t.tags
 	if msg.Tags != nil {
 		t.tags = t.tags.replace(msg.Tags, now)
-	} else if t.tags.isOff && !hasTags && msg.grantsLease() {
-		// An old node would never turn the cache on again.
-		t.tags = &tagSet{lastRemoval: now.monotonic}
 	}
 	return hasChanged || t.tags != before
 }

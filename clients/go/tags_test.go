@@ -66,7 +66,8 @@ func TestARemovedTagWithdrawsItsVerdictsAndTheUnlistedOnes(t *testing.T) {
 
 func TestAnEmptyListTurnsTheCacheOff(t *testing.T) {
 	t.Parallel()
-	f, first, old := followTwo(t)
+	first := newNode(t)
+	f := followNode(t, first)
 	f.setTags(first, "a")
 	f.expect("alice", nil)
 	f.setTags(first)
@@ -74,11 +75,6 @@ func TestAnEmptyListTurnsTheCacheOff(t *testing.T) {
 	f.advance(2 * maxNodeLag)
 	f.expectHits("alice", false, false)
 	f.setTags(first, "a")
-	f.expectHits("alice", false, true)
-
-	f.setTags(first)
-	f.moveStream(first, old)
-	f.advance(2 * maxNodeLag)
 	f.expectHits("alice", false, true)
 }
 
@@ -114,7 +110,7 @@ func TestTagsDoNotStretchAnOutage(t *testing.T) {
 	f.expectHits("alice", true)
 }
 
-func TestAMoveKeepsTheVerdictsButAnOldNodeConfirmsNoTags(t *testing.T) {
+func TestAMoveKeepsTheVerdictsButAStartingNodeConfirmsNoTags(t *testing.T) {
 	t.Parallel()
 	const lease = 10 * time.Minute
 	f, first, second := followTwo(t, withTags("a"), withLease(lease))

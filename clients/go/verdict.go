@@ -42,8 +42,6 @@ type verdict struct {
 	// leeway is for how long after expiry a node still accepts the token. Only watches use it.
 	leeway  time.Duration
 	isStale bool
-	// lacksNamed says that the node is too old to report hidden claims.
-	lacksNamed bool
 }
 
 func (r *response) verdict(key cacheKey, pointers []string) *verdict {
@@ -79,8 +77,6 @@ func (r *response) verdict(key cacheKey, pointers []string) *verdict {
 		expiry:       r.sentAt.add(expiresIn),
 		leeway:       fromMilliseconds(r.Leeway),
 		isStale:      r.Stale,
-		// A node omits "named" if nothing is hidden, but every node that knows that field sends "blind".
-		lacksNamed: r.Named.set == nil && r.Blind == nil,
 	}
 
 	for _, set := range []*claimSet{v.claims.set, v.named.set} {

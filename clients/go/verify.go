@@ -18,10 +18,7 @@ const (
 	maxAttempts = 3
 )
 
-var (
-	errNotAToken  = fmt.Errorf("%w: it is too long, or has characters that a bearer token cannot have", ErrInvalid)
-	errLacksNamed = setupError("upgrade the nodes, which are too old for required roles or claims")
-)
+var errNotAToken = fmt.Errorf("%w: it is too long, or has characters that a bearer token cannot have", ErrInvalid)
 
 // Verify returns the claims of a valid token, from the cache or from a node. The token has no "Bearer " in front.
 //
@@ -49,10 +46,6 @@ func (m *Mesh) verify(ctx context.Context, token string, p *policy.Policy) (*ver
 	}
 	if len(p.Claims) == 0 {
 		return v, nil
-	}
-	if v.lacksNamed {
-		m.logCallError(errLacksNamed)
-		return nil, errLacksNamed
 	}
 	if err := p.CheckClaims(v.claim, ErrScope); err != nil {
 		return nil, err

@@ -35,8 +35,7 @@ type view struct {
 	pointers  []string
 	withdrawn []string
 	// early has the sign-outs of this process for which no table was loaded.
-	early   *markSet
-	issuers []issuerRule
+	early *markSet
 	// pastBlindTime is the sum of the gaps between leases.
 	pastBlindTime time.Duration
 	hasHadLease   bool

@@ -26,10 +26,6 @@ type request struct {
 	body         any
 	// atMostOnce forbids another attempt once a node may have received the request.
 	atMostOnce bool
-	// oldNodeProblem is the problem with which a node responds that is too old for the request.
-	oldNodeProblem string
-	// needsOnlyOwner ends the call at a node that confirms the owner, even without the record.
-	needsOnlyOwner bool
 	// offset is how many nodes after the preferred one the call starts.
 	offset int
 }
@@ -69,10 +65,7 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		tracedCtx, mayBeSent := traceSending(ctx)
 		start := time.Now()
 		result, err := attempt[T](tracedCtx, c, r.method, c.nodes[index]+target, body)
-		if r.oldNodeProblem != "" && isProblem(err, r.oldNodeProblem) {
-			err = fmt.Errorf("%w: the node is too old for this call: upgrade it", ErrUnavailable)
-		}
-		if !errors.Is(err, ErrUnavailable) || (r.needsOnlyOwner && confirmsOwner(err)) {
+		if !errors.Is(err, ErrUnavailable) {
 			return result, err
 		}
 
@@ -82,6 +75,10 @@ func call[T wire.Response](ctx context.Context, c *Client, r request) (T, error)
 		}
 
 		failures = append(failures, fmt.Errorf("%s: %w", c.nodes[index], err))
+		if response := (*Error)(nil); errors.As(err, &response) && response.RefusedAlready {
+			// errors.As returns the first response, and the caller must get this one.
+			failures[0], failures[len(failures)-1] = failures[len(failures)-1], failures[0]
+		}
 		if r.atMostOnce && mayBeSent.Load() {
 			return none, fmt.Errorf("%w: %w", ErrOutcomeUnknown, errors.Join(failures...))
 		}

@@ -16,10 +16,4 @@
 // used. There are no idempotency keys, because a node would have to store a token's value to return it again.
 //
 // A call that revokes tokens returns nil only if the cluster has confirmed the revocation.
-//
-// # Older nodes
-//
-// Upgrade all nodes first. A node that is older than this package reports success although it revokes no tokens from
-// [Client.Sign], and neither lists nor revokes by [KindLink] or [KindCode]. It also rejects a new purpose with an
-// underscore, and does not say whether the revocation of [Link.Ends] is confirmed.
 package records

@@ -56,9 +56,6 @@ type Error struct {
 	RetryAfter time.Duration
 	// RefusedAlready is true if a revocation has failed only in the database. The nodes already reject the tokens.
 	RefusedAlready bool
-
-	// ownerMatches says that the node cannot read the record, but knows that it has the requested owner.
-	ownerMatches bool
 }
 
 // Error implements the error interface.
@@ -118,16 +115,5 @@ func parseError(response *http.Response, body []byte) error {
 		Reason:         Reason(problem.Reason),
 		RetryAfter:     time.Duration(seconds) * time.Second,
 		RefusedAlready: problem.RefusedAlready,
-		ownerMatches:   problem.OwnerMatches,
 	}
-}
-
-func isProblem(err error, name string) bool {
-	var response *Error
-	return errors.As(err, &response) && response.Problem == name
-}
-
-func confirmsOwner(err error) bool {
-	var response *Error
-	return errors.As(err, &response) && response.ownerMatches
 }

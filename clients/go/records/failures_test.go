@@ -189,32 +189,6 @@ func TestOnlyAServicesAPIKeyIssuesTokens(t *testing.T) {
 	}
 }
 
-func TestAnOlderNodeChangesNoResult(t *testing.T) {
-	b := backend.New(t)
-	ctx := t.Context()
-	proxy := proxyTo(t, b)
-	client := startingAt(t, b, serve(t, func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Query().Has("live"):
-			http.Error(w, problemBody("query"), http.StatusBadRequest)
-		case r.URL.Path == "/v1/tokens/peek":
-			http.Error(w, problemBody("body"), http.StatusBadRequest)
-		case strings.HasPrefix(r.URL.Path, "/v1/tokens/") && r.URL.Query().Has("owner"):
-			// It finds Alice's records for any owner.
-			r.URL.RawQuery = url.Values{"owner": {b.Alice}}.Encode()
-			fallthrough
-		default:
-			proxy.ServeHTTP(w, r)
-		}
-	}))
-	session := try(client.CreateSession(ctx, records.Session{Owner: b.Alice})).ok(t)
-	link := try(client.CreateLink(ctx, records.Link{Owner: b.Alice, Purpose: "x"})).ok(t)
-	try(client.ConsumeLink(ctx, "x", link.Value)).ok(t)
-	try(0, client.End(ctx, b.Bob, session.ID)).fails(t, records.ErrNotFound)
-	equal(t, try(client.List(ctx, b.Alice, "")).ok(t), []records.Record{session.Record})
-	try(client.PeekSession(ctx, session.Value)).ok(t)
-}
-
 func TestWithoutRedisNoRevocationIsConfirmed(t *testing.T) {
 	b := backend.New(t)
 	ctx := t.Context()
@@ -266,15 +240,15 @@ func TestNewNamesTheWrongSetting(t *testing.T) {
 	}
 }
 
-func TestWithoutTheDatabaseOnlyItsOwnerEndsAKey(t *testing.T) {
-	address := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		w.WriteHeader(http.StatusServiceUnavailable)
-		fmt.Fprintf(w, `{"type":%q,"owner_matches":%t,"refused_already":%t}`,
-			wire.ProblemPrefix+"store", r.FormValue("owner") == "alice", r.Method == http.MethodDelete)
-	})
-	client := try(records.New(records.Config{Nodes: []string{address}, APIKey: "key"})).ok(t)
-	for _, owner := range []string{"bob", "alice"} {
-		ended := try(0, client.End(t.Context(), owner, "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8"))
-		equal(t, ended.problem(t, records.ErrUnavailable).RefusedAlready, owner == "alice")
+func TestWithoutTheDatabaseEndReportsThatAnyNodeHasRevokedTheKey(t *testing.T) {
+	for _, isRefused := range [][2]bool{{false, false}, {true, false}, {false, true}} {
+		var nodes []string
+		for _, each := range isRefused {
+			body := fmt.Sprintf(`{"type":%q,"refused_already":%t}`, wire.ProblemPrefix+"store", each)
+			nodes = append(nodes, respondWith(t, http.StatusServiceUnavailable, body))
+		}
+		client := try(records.New(records.Config{Nodes: nodes, APIKey: "key"})).ok(t)
+		ended := try(0, client.End(t.Context(), "alice", "0197c5e1-2a00-8f3c-9d1e-52b0a4c6e7f8"))
+		equal(t, ended.problem(t, records.ErrUnavailable).RefusedAlready, isRefused[0] || isRefused[1])
 	}
 }

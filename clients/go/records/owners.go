@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"net/url"
 	"regexp"
-	"slices"
-	"time"
 
 	"authmesh.invalid/authmesh/records/internal/wire"
 )
@@ -17,19 +15,11 @@ var idPattern = regexp.MustCompile(`^[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdi
 
 // Get returns one of the owner's records, even if it has ended. Scope: tokens:read.
 func (c *Client) Get(ctx context.Context, owner, id string) (Record, error) {
-	return c.get(ctx, owner, id, request{})
-}
-
-func (c *Client) get(ctx context.Context, owner, id string, r request) (Record, error) {
 	if !idPattern.MatchString(id) {
 		return Record{}, ErrNotFound
 	}
-	r.method, r.path, r.query = http.MethodGet, tokensPath+"/"+id, ownerQuery(owner, "")
+	r := request{method: http.MethodGet, path: tokensPath + "/" + id, query: ownerQuery(owner, "")}
 	record, err := call[wire.Record](ctx, c, r)
-	// An older node ignores the owner.
-	if err == nil && record.Owner != owner {
-		return Record{}, ErrNotFound
-	}
 	return toRecord(record), err
 }
 
@@ -38,15 +28,7 @@ func (c *Client) get(ctx context.Context, owner, id string, r request) (Record, 
 func (c *Client) List(ctx context.Context, owner, kind string) ([]Record, error) {
 	query := ownerQuery(owner, kind)
 	query.Set("live", "true")
-	list, err := c.list(ctx, query)
-	if isProblem(err, "query") {
-		// An older node cannot filter.
-		list, err = c.ListWithEnded(ctx, owner, kind)
-		list = slices.DeleteFunc(list, func(r Record) bool {
-			return !r.EndedAt.IsZero() || !r.ExpiresAt.IsZero() && time.Until(r.ExpiresAt) <= 0
-		})
-	}
-	return list, err
+	return c.list(ctx, query)
 }
 
 // ListWithEnded is like [Client.List], but includes the revoked, consumed and expired tokens that the table still has.
@@ -67,13 +49,12 @@ func (c *Client) list(ctx context.Context, query url.Values) ([]Record, error) {
 }
 
 // End revokes one of the owner's tokens. Revoking a session also revokes its access tokens. It is no error if the token
-// has already ended. Scopes: tokens:read and tokens:end.
+// has already ended. Scope: tokens:end.
 //
 // While the database is down, End fails, but still revokes an API key that is in use. See [Error.RefusedAlready].
 func (c *Client) End(ctx context.Context, owner, id string) error {
-	// An older node would revoke another owner's token.
-	if _, err := c.get(ctx, owner, id, request{needsOnlyOwner: true}); err != nil && !confirmsOwner(err) {
-		return err
+	if !idPattern.MatchString(id) {
+		return ErrNotFound
 	}
 	_, err := c.end(ctx, tokensPath+"/"+id, ownerQuery(owner, ""))
 	return err

@@ -75,7 +75,7 @@ func (c *Client) PeekLink(ctx context.Context, purpose, token string) (Record, e
 }
 
 func (c *Client) peek(ctx context.Context, body wire.Use) (Record, error) {
-	r := request{method: http.MethodPost, path: tokensPath + "/peek", body: body, oldNodeProblem: "body"}
+	r := request{method: http.MethodPost, path: tokensPath + "/peek", body: body}
 	record, err := call[wire.Record](ctx, c, r)
 	return toRecord(record), err
 }
@@ -97,7 +97,7 @@ func (c *Client) ConsumeCode(ctx context.Context, purpose, owner, code string) (
 func (c *Client) consume(ctx context.Context, body wire.Use) (Record, error) {
 	r := request{method: http.MethodPost, path: tokensPath + "/consume", body: body, atMostOnce: true}
 	consumed, err := call[wire.Consumption](ctx, c, r)
-	if consumed.Confirmed != nil && !*consumed.Confirmed {
+	if err == nil && !consumed.Confirmed {
 		err = ErrUnconfirmed
 	}
 	return toRecord(consumed.Record), err

@@ -1,6 +1,6 @@
 'use strict';
 
-// Finds whom to sign out in a caller's claims, where no node does that: in the fake, and for older nodes.
+// Finds whom to sign out in a caller's claims, for the fake.
 
 const { SignOutError } = require('./errors.js');
 const { toId } = require('./stream/names.js');

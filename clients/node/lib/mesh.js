@@ -198,7 +198,7 @@ class Mesh {
    * @param {SignOutOptions} [options]
    */
   async signOutUser(claims, options = {}) {
-    return signOutCaller(parseCallerSignOut('user', claims, options), this.#nodes, this.#state, this.#reporter);
+    return signOutCaller(parseCallerSignOut('user', claims, options), this.#nodes, this.#reporter);
   }
 
   /**
@@ -206,7 +206,7 @@ class Mesh {
    * @param {SignOutOptions} [options]
    */
   async signOutSession(claims, options = {}) {
-    return signOutCaller(parseCallerSignOut('session', claims, options), this.#nodes, this.#state, this.#reporter);
+    return signOutCaller(parseCallerSignOut('session', claims, options), this.#nodes, this.#reporter);
   }
 
   /** @param {SignOutTarget} target */

@@ -96,8 +96,7 @@ class RefreshVerifier {
   }
 
   /** @param {Failure} failure */
-  #report({ failure, cause, reasonCode }) {
-    const detail = failure === 'too_old' ? `the nodes are too old to verify refresh tokens: ${cause}` : cause;
+  #report({ failure, cause: detail, reasonCode }) {
     this.#reporter.warnRarely(`refresh ${failure}`, `a refresh token could not be verified: ${detail}`);
     return new Refused(reasonCode === 'blind' ? 'blind' : 'unavailable', { reasonCode, detail });
   }

@@ -1,7 +1,6 @@
 'use strict';
 
 const { SignOutError, printable } = require('./errors.js');
-const { inferOutcome, toEquivalentTarget } = require('./old-nodes.js');
 
 /** @import { Effect, Receipt, SignOut } from '../types/index.js' */
 /** @import { CallerSignOut } from './caller.js' */
@@ -9,7 +8,6 @@ const { inferOutcome, toEquivalentTarget } = require('./old-nodes.js');
 /** @import { Nodes } from './calls/nodes.js' */
 /** @import { Failure } from './calls/responses.js' */
 /** @import { Reporter } from './stream/reporter.js' */
-/** @import { State } from './stream/state.js' */
 
 const TEMPORARY_FAILURES = ['no_response', 'undecided', 'provider_failed', 'busy'];
 
@@ -20,7 +18,8 @@ const TEMPORARY_FAILURES = ['no_response', 'undecided', 'provider_failed', 'busy
  * @param {Reporter} reporter
  */
 async function signOut({ exceptSession, tokensOnly, ...target }, nodes, reporter) {
-  const response = await send(nodes, 'sign-out', { ...target, except_session: exceptSession }, tokensOnly);
+  const request = { ...target, except_session: exceptSession, tokens_only: tokensOnly || undefined };
+  const response = await nodes.signOut('sign-out', request);
   const receipt = requireSuccess(toReceipt(response), reporter);
   if (!receipt.complete) reporter.warn(`a sign-out is not complete: ${describeProblems(receipt.effects)}`);
   return receipt;
@@ -30,15 +29,10 @@ async function signOut({ exceptSession, tokensOnly, ...target }, nodes, reporter
  * Signs out by claims.
  * @param {CallerSignOut} request
  * @param {Nodes} nodes
- * @param {State} state
  * @param {Reporter} reporter
  */
-async function signOutCaller(request, nodes, state, reporter) {
-  const { kind, claims, why, tokensOnly } = request;
-  let response = await send(nodes, `sign-out/${kind}`, { claims, why }, tokensOnly);
-  if ('failure' in response && response.failure === 'too_old') {
-    response = await send(nodes, 'sign-out', toEquivalentTarget(request, state.table), tokensOnly);
-  }
+async function signOutCaller({ kind, claims, why, tokensOnly }, nodes, reporter) {
+  const response = await nodes.signOut(`sign-out/${kind}`, { claims, why, tokens_only: tokensOnly || undefined });
   return requireSuccess(toReceipt(response), reporter);
 }
 
@@ -55,20 +49,6 @@ function requireSuccess(receipt, reporter) {
 }
 
 /**
- * @param {Nodes} nodes
- * @param {Parameters<Nodes['signOut']>[0]} action
- * @param {object} body
- * @param {boolean | undefined} tokensOnly Sent only if it is set, because an older node rejects the field.
- */
-async function send(nodes, action, body, tokensOnly) {
-  const response = await nodes.signOut(action, tokensOnly ? { ...body, tokens_only: true } : body);
-  if (tokensOnly && 'failure' in response && response.cause.includes('unknown field')) {
-    throw new SignOutError('the sign-out failed: upgrade the node, which is too old for tokensOnly');
-  }
-  return response;
-}
-
-/**
  * @param {Response | Failure} response
  * @returns {Receipt}
  */
@@ -78,9 +58,8 @@ function toReceipt(response) {
     throw new SignOutError(`the sign-out failed: ${response.cause}`, { retryable });
   }
   const { receipt } = response.body;
-  const { succeeded, retryable } = 'succeeded' in receipt ? receipt : inferOutcome(receipt);
   const complete = describeProblems(receipt.effects) === '';
-  return { ...receipt, succeeded: succeeded === true, retryable: retryable === true, complete };
+  return { ...receipt, succeeded: receipt.succeeded === true, retryable: receipt.retryable === true, complete };
 }
 
 /** @param {Effect[]} effects */

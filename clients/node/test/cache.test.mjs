@@ -22,12 +22,12 @@ it('counts the lifetime of an entry from the request, on both clocks', async (t)
   node.hold();
   const first = mesh.verify('alice');
   const call = await node.call(0);
-  await clock.advance(10 * SECOND);
+  await clock.advance(2 * SECOND);
   node.onCall = (next) => next.accept();
   call.accept();
   await first;
   for (const [step, calls] of [
-    [() => clock.advance(50 * SECOND - 1), 1],
+    [() => clock.advance(58 * SECOND - 1), 1],
     [() => clock.advance(1), 2],
     [() => clock.jumpWall(MINUTE), 3],
     [() => Promise.all([clock.jumpWall(-HOUR), clock.advance(MINUTE)]), 4],
@@ -219,7 +219,7 @@ it('serves stale or runs the fallback only if no node has responded', async (t) 
     assert.deepEqual([await ask('alice'), await ask(token, { fallback })], expected, `${status}`);
   }
   assert.equal(mesh.lines.length, 5);
-  assert.match(mesh.lines.join('\n'), /as described[\s\S]*upgrade the node/);
+  assert.match(mesh.lines.join('\n'), /as described[\s\S]*has no path/);
   assert.equal(await ask(token, { fallback, scopes: ['read'] }), 'insufficient_scope');
   // A JWT library would reject a valid API key, and a broken one would reject every token.
   const throwing = (error) => ({ fallback: () => Promise.reject(error) });

@@ -55,17 +55,17 @@ it('tries the next node unless the provider is unavailable', async (t) => {
   assert.deepEqual([await verdict(mesh.verify('alice', { fallback })), nodes[1].calls.length], ['unavailable', 1]);
 });
 
-it('waits 12 s for the last node if that is an old one', async (t) => {
+it('waits 3 s for the only node', async (t) => {
   const { clock, node, mesh, ask } = await setUp(t);
   node.hold();
   const slow = ask('slow');
   const hung = mesh.verify('hung').catch((error) => error);
   await node.call(1);
-  await clock.advance(12 * SECOND - 1);
+  await clock.advance(3 * SECOND - 1);
   node.calls.find(({ body }) => body.token === 'slow').accept();
   assert.equal(await slow, 'accepted');
   await clock.advance(1);
-  assert.match((await hung).message, /no response within 12 s/);
+  assert.match((await hung).message, /no response within 3 s/);
 });
 
 it('lets one call per second probe during an outage', async (t) => {
@@ -109,7 +109,7 @@ it('bounds a flood, which blocks neither known tokens nor sign-outs', async (t) 
 });
 
 it('serves an overdue entry if all connections hang', async (t) => {
-  const { clock, node, ask } = await setUp(t, { lease: SECOND, timeouts: true });
+  const { clock, node, ask } = await setUp(t, { lease: SECOND });
   await ask('alice');
   await clock.advance(MINUTE);
   node.hold();
@@ -173,7 +173,7 @@ it('reports a sign-out that is incomplete, unconfirmed or refused', async (t) =>
   node.onCall = (call) => call.respond(403, { error_description: 'not allowed' });
   await assert.rejects(signOut, { name: 'SignOutError', message: /not allowed/, receipt: undefined });
   node.onCall = (call) => call.respond(404);
-  await assert.rejects(signOut, { name: 'SignOutError', message: /upgrade/ });
+  await assert.rejects(signOut, { name: 'SignOutError', message: /has no path/ });
   node.onCall = (call) => call.signOut([mark('alice')], { state: 'unconfirmed' });
   const unconfirmed = signOut();
   await assert.rejects(unconfirmed, SignOutError);

@@ -137,14 +137,8 @@ it('bounds the number of pools for slow issuers, and frees idle ones', async (t)
   }
 });
 
-it('repeats a slow call without a timeout if a proxy chooses an old node', async (t) => {
-  const { node, ask } = await setUp(t);
-  node.onCall = (call) => (isSlow(call) ? call.respond(404) : call.body.timeout_ms ? pending(call) : call.accept());
-  assert.deepEqual([await ask('alice'), node.calls.length], ['accepted', 3]);
-});
-
 it('does not take a node that waits for its provider for an outage', async (t) => {
-  const { clock, node, ask } = await setUp(t, { timeouts: true });
+  const { clock, node, ask } = await setUp(t);
   await ask('alice');
   clock.jumpWall(MINUTE);
   node.onCall = (call) => isSlow(call) || pending(call);
@@ -163,7 +157,8 @@ it('serves the cache at once in an outage, while one probe runs', async (t) => {
   await ask('a');
   node.hold();
   for (const token of 'abab') {
-    await clock.advance(SECOND);
+    // The probe is due after 1 s, and must not time out.
+    await clock.advance(token === 'a' ? SECOND : 0);
     assert.equal(await ask(token), 'accepted');
     await node.call(3);
   }

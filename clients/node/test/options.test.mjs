@@ -154,15 +154,3 @@ it('takes no missing value for the absence of a rule', async (t) => {
     }
   }
 });
-
-it('requires no roles or claims of a node that cannot report named claims', async (t) => {
-  const { node, mesh } = await setUp(t);
-  const tags = { old: undefined, new: 'a', keyless: '' };
-  node.onCall = (call) => call.accept({ claims: { roles: ['admin'], scope: 'read' }, tag: tags[call.body.token] });
-  for (const options of [{ rolesAny: ['admin'] }, { claims: { roles: 'clerk' } }]) {
-    await assert.rejects(mesh.verify('old', options), { status: 503, message: /upgrade the node/ });
-  }
-  assert.match(mesh.lines.join(), /upgrade the node/);
-  await mesh.verify('old', { scopes: ['read'] });
-  for (const token of ['new', 'keyless']) await mesh.verify(token, { rolesAny: ['admin'] });
-});

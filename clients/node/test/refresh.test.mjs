@@ -64,12 +64,12 @@ it('lets a revocation overtake the response to a refresh token', async (t) => {
   assert.deepEqual(await results, ['revoked', 'revoked']);
 });
 
-it('skips a node that is too old for refresh tokens', async (t) => {
+it('skips a wrong address', async (t) => {
   const { nodes, mesh } = await setUpPair(t);
   nodes[0].onCall = (call) => call.respond(404);
   assert.equal(await refresh(mesh, 'ann'), 'accepted');
   nodes[1].onCall = nodes[0].onCall;
-  await assert.rejects(mesh.verifyRefreshToken('ann'), { reason: 'unavailable', message: /too old to verify refresh/ });
+  await assert.rejects(mesh.verifyRefreshToken('ann'), { reason: 'unavailable', message: /has no path/ });
   assert.ok(mesh.status().ready);
 });
 

@@ -79,18 +79,15 @@ it('counts each rejection once, under a bounded number of codes', async (t) => {
   assert.deepEqual([Object.keys(mesh.status().rejections).length, mesh.status().rejections.other], [32, 11]);
 });
 
-for (const [age, onReport] of Object.entries({ new: acknowledge, old: (call) => call.respond(404) })) {
-  it(`is not ready while ${age} nodes refuse it, and recovers without traffic`, async (t) => {
-    const { clock, node, mesh, ask } = await setUp(t);
-    node.onCall = unreachable;
-    assert.deepEqual([await ask('alice'), mesh.status().ready], ['unavailable', true]);
-    node.onCall = refuse;
-    assert.deepEqual([await ask('alice'), mesh.status().ready], ['unavailable', false]);
-    assert.match(mesh.status().setupError, /audience/);
-    Object.assign(node, { onReport, onCall: (call) => call.reject('malformed') });
-    await reportUntil(clock, () => mesh.status().ready);
-  });
-}
+it('is not ready while the nodes refuse it, and recovers without traffic', async (t) => {
+  const { clock, node, mesh, ask } = await setUp(t);
+  node.onCall = unreachable;
+  assert.deepEqual([await ask('alice'), mesh.status().ready], ['unavailable', true]);
+  node.onCall = refuse;
+  assert.deepEqual([await ask('alice'), mesh.status().ready], ['unavailable', false]);
+  assert.match(mesh.status().setupError, /audience/);
+  await reportUntil(clock, () => mesh.status().ready);
+});
 
 it('takes a problem for a set-up error only if it needs an audience, and all nodes agree', async (t) => {
   const { clock, nodes, mesh } = await setUpPair(t);

@@ -133,7 +133,7 @@ export async function startNode(t, settings) {
     if (!node.hasStream) return response.writeHead(503).end();
     streams.add(response.writeHead(200, { 'Content-Type': 'text/event-stream' }));
     response.on('close', () => streams.delete(response));
-    send(response, { key: node.key, timeouts: node.timeouts, issuers: [[ISSUER, []]], lifetimes: [[0, 86_400]] });
+    send(response, { key: node.key, issuers: [[ISSUER, []]], lifetimes: [[0, 86_400]] });
     send(response, { ...node.table, until: Math.max(node.leaseEnd - performance.now(), 0) });
   });
   return node;
@@ -150,15 +150,16 @@ function toCall(node, body, response) {
   };
   const reject = (reason) => respond(200, { active: false, reason, description: `because of ${reason}` });
   const signOut = (marks, receipt) => {
-    respond(200, { key: node.key, marks, receipt: { state: 'committed', effects: [], ...receipt } });
+    const succeeded = receipt?.state !== 'unconfirmed';
+    respond(200, { key: node.key, marks, receipt: { state: 'committed', succeeded, effects: [], ...receipt } });
   };
   return { path: response.req.url, body, response, socket: response.socket, respond, accept, reject, signOut };
 }
 
 /** A stopped clock, a scripted node, and a mesh that follows it. `lease` is in milliseconds. */
-export async function setUp(t, { lease = 24 * HOUR, hasStream = true, timeouts, tags, ...options } = {}) {
+export async function setUp(t, { lease = 24 * HOUR, hasStream = true, tags, ...options } = {}) {
   const clock = stopClock(t);
-  const node = await startNode(t, { leaseEnd: lease, hasStream, timeouts, table: { marks: [], claims: [], tags } });
+  const node = await startNode(t, { leaseEnd: lease, hasStream, table: { marks: [], claims: [], tags } });
   const mesh = start(t, node.url, options);
   if (hasStream) await until(() => mesh.status().loaded);
   const deliver = (message) => deliverTo(mesh, node, message);

@@ -1,4 +1,4 @@
-// Tests the sign-out of a caller: its failures, older nodes and the fake.
+// Tests the sign-out of a caller: its failures and the fake.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -42,17 +42,6 @@ it('says whether repeating a call without a receipt can help', async (t) => {
   await assert.rejects(mesh.signOutUser(ALICE), { retryable: false });
 });
 
-it('sends an old node only an equivalent request', async (t) => {
-  const { node, mesh, deliver } = await setUp(t);
-  await deliver({ issuers: VECTORS.issuers });
-  node.onCall = (call) => (call.body.claims ? call.respond(404) : call.signOut([]));
-  for (const { kind, claims, request } of VECTORS.old_nodes) {
-    const call = kind === 'user' ? mesh.signOutUser(claims) : mesh.signOutSession(claims);
-    await (request ? call : assert.rejects(call, { retryable: false }));
-    assert.deepEqual(node.calls.at(-1).body, request ?? { claims });
-  }
-});
-
 it('has a fake that signs out callers', async () => {
   const mesh = new FakeMesh();
   const key = { ...ALICE, iss: `${ISSUER}/api-keys` };
@@ -82,7 +71,7 @@ it('has a fake that accepts a token that it issues after the sign-out of a user'
   assert.deepEqual(verdicts, ['revoked', 'accepted', 'accepted']);
 });
 
-it('sends tokensOnly only if it is set, and never drops it for an old node', async (t) => {
+it('sends tokensOnly only if it is set', async (t) => {
   const [{ node, mesh }, fake] = [await setUp(t), new FakeMesh()];
   for (const signOut of [
     (one, options) => one.signOutUser(ALICE, options),
@@ -96,10 +85,5 @@ it('sends tokensOnly only if it is set, and never drops it for an old node', asy
       assert.equal(fake.signOuts.at(-1).tokensOnly, tokensOnly || undefined);
     }
     await assert.rejects(signOut(mesh, { tokensOnly: 'false' }), /true or false/);
-    node.onCall = (call) => call.respond(400, { error_description: 'the body has a missing or unknown field' });
-    await assert.rejects(signOut(mesh, { tokensOnly: true }), { message: /upgrade the node/, retryable: false });
-    const oldThenNew = [node.onCall, (call) => call.signOut([])];
-    node.onCall = (call) => oldThenNew.shift()(call);
-    await signOut(mesh, { tokensOnly: true });
   }
 });

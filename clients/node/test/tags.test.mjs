@@ -68,19 +68,14 @@ it('neither stores nor shares a result that is withdrawn during its call', async
   assert.deepEqual([await first, await second, mesh.status().cached], ['accepted', 'invalid', 0]);
 });
 
-it('caches nothing while the list is empty, unless the stream moves to an old node', async (t) => {
-  const { clock, node, mesh, deliver, missed } = await setUpTags(t);
+it('caches nothing while the list is empty', async (t) => {
+  const { clock, deliver, missed } = await setUpTags(t);
   await missed('ab');
   await deliver({ tags: [] });
   await clock.advance(4 * SECOND);
   assert.equal(await missed('aaxx'), 'aaxx');
   await deliver({ tags: ['a', 'b'] });
   assert.equal(await missed('aabb'), 'ab');
-  await deliver({ tags: [] });
-  node.table.tags = undefined;
-  await move(mesh, node, node);
-  await clock.advance(3 * SECOND);
-  assert.equal(await missed('aa'), 'a');
 });
 
 it('trusts the list for 30 s after the last lease that came with it', async (t) => {

@@ -66,13 +66,13 @@ class NodeClaims(_FrozenDict):
     """The claims from a node, which has put all scopes that it grants into `scope`."""
 
     __slots__ = ("named", "terms")
-    #: The node's named claims that a claim of the token hides. `None` if the node is too old to report them.
-    named: Claims | None
+    #: The node's named claims that a claim of the token hides.
+    named: Claims
     #: For an event stream, whose result may not be in the cache, and whose token may have expired.
     terms: Terms | None
 
 
-def to_node_claims(claims: dict[str, Any], named: Claims | None, terms: Terms | None) -> NodeClaims:
+def to_node_claims(claims: dict[str, Any], named: Claims, terms: Terms | None) -> NodeClaims:
     """Modifies `claims`, which is faster than `freeze`."""
     for name, value in claims.items():
         if type(value) in _CONTAINERS:

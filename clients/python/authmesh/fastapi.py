@@ -21,7 +21,7 @@ from ._protocol import AdapterMesh
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["Claims", "require_token"]
+__all__ = ["require_token"]
 
 #: For a service that calls the dependency itself, with only the request.
 _NO_SCOPES = SecurityScopes()

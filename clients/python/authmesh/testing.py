@@ -226,7 +226,7 @@ class FakeMesh(_Base):
         if subject is not None:
             # A token from the rest of this second would be revoked too. One sleep also ends if the clock is frozen.
             time.sleep(1.01 - time.time() % 1)
-        return Receipt("committed")
+        return Receipt("committed", fields={"succeeded": True, "retryable": False})
 
     async def sign_out_async(self, **arguments: Any) -> Receipt:
         return await asyncio.to_thread(self.sign_out, **arguments)

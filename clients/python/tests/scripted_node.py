@@ -67,12 +67,12 @@ class ScriptedNode(ThreadingHTTPServer):
         self.lease_seconds, self.key, self.is_streaming = lease_seconds, KEY, True
         self.messages, self.streams, self.requests, self.connections = [], [], [], set()
         self.reports, self.paths = [], []
-        #: With `None`, the node is too old to send tags.
+        #: With `None`, the node sends no tags, as while it is still fetching a JWKS.
         self.tags = None
         self.report = lambda _: (200, {})
         #: Returns the status and the body, or the raw response, for a request to verify a token.
         self.respond = self.accept
-        self.receipt = {"state": "committed", "effects": []}
+        self.receipt = {"state": "committed", "succeeded": True, "effects": []}
         in_background(self.serve_forever, 60)
 
     def accept(self, request, **fields):
@@ -128,7 +128,7 @@ class _Handler(BaseHTTPRequestHandler):
             return
         node.streams.append(wakeups)
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\n")
-        self._send_event({"key": node.key, "issuers": [], "timeouts": True})
+        self._send_event({"key": node.key, "issuers": []})
         tags = None
         while True:
             messages = node.messages[sent:]

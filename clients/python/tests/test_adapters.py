@@ -291,17 +291,6 @@ class OptionTest(NodeTestCase):
         for name, expected in [("verify", 200), ("fallback", 503)]:
             self.assertEqual(status_of(fake, "alice", roles_any=["admin"], **{name: lambda _: claims}), expected)
 
-    def test_roles_need_a_node_that_reports_hidden_claims(self):
-        node, mesh = self.scripted()
-        claims = {"roles": ["admin"], "scope": "a"}
-        node.respond = lambda request: node.accept(request, claims=claims)
-        with self.assertLogs("authmesh", "WARNING") as log:
-            self.assertEqual(status_of(mesh, "alice", roles_any=["admin"]), 503)
-        self.assertIn("upgrade the node", str(log.output))
-        self.assertEqual(status_of(mesh, "alice", scopes=["a"]), 200)
-        node.respond = lambda request: node.accept(request, claims=claims, tag="")
-        self.assertEqual(status_of(mesh, "bob", roles_any=["admin"]), 200)
-
     def test_a_response_varies_on_the_cookie(self):
         def overwrite(response: Response):
             response.headers["Vary"] = "cookie, Origin"

@@ -103,10 +103,9 @@ class ChoiceTest(NodeTestCase):
         first, second, mesh = self.pair()
         mesh.verify("warm")
         release = first.hold()
-        self.patch("_calls.verify_call._SHORT_TIMEOUT", 0.05)
-        mesh._state.node_takes_timeouts = False
+        self.patch("_calls.verify_call.VerifyCall.timeout", lambda call: 60 if call._earlier_nodes else 0.05)
         self.assertEqual(self.outcome(mesh, "alice"), "accepted")
-        self.patch("_calls.verify_call._SHORT_TIMEOUT", 60)
+        self.patch("_calls.verify_call.VerifyCall.timeout", lambda _: 60)
         release.set()
         self.outcome(mesh, "bob")
         with later(1000, "monotonic"):
@@ -136,10 +135,10 @@ class ChoiceTest(NodeTestCase):
         pending = (202, {"pending": True, "waits_for": "a"})
         with later(90):
             mesh.verify("warm")
-            node.respond = mock.Mock(side_effect=[pending, (404, {}), (503, {"reason": "could_not_ask"})])
+            node.respond = mock.Mock(side_effect=[pending, (503, {"reason": "could_not_ask"})])
             self.assertEqual(self.outcome(mesh, "alice"), "unavailable")
-        self.assertEqual(node.paths[2:], ["/follow/verify", "/follow/verify/slow", "/follow/verify"])
-        self.assertEqual([request.get("timeout_ms") for request in node.requests[2:]], [50, 10_000, None])
+        self.assertEqual(node.paths[2:], ["/follow/verify", "/follow/verify/slow"])
+        self.assertEqual([request.get("timeout_ms") for request in node.requests[2:]], [50, 10_000])
         node.respond = mock.Mock(return_value=pending)
         with later(90):
             self.assertEqual((self.outcome(mesh, "alice"), node.respond.call_count), ("unavailable", 2))

@@ -70,12 +70,12 @@ class RefreshTest(NodeTestCase):
                 release.set()
         self.assertEqual(list(results), ["revoked", "revoked"])
 
-    def test_an_old_node_is_skipped(self):
-        old, new, mesh = self.pair()
-        old.respond = lambda _: (404, {})
+    def test_a_wrong_address_is_skipped(self):
+        wrong, right, mesh = self.pair()
+        wrong.respond = lambda _: (404, {})
         self.assertEqual(refresh(mesh, "ann"), "accepted")
-        new.respond = old.respond
-        with self.assertRaisesRegex(Refused, "too old to verify refresh tokens") as raised:
+        right.respond = wrong.respond
+        with self.assertRaisesRegex(Refused, "the address has no path") as raised:
             mesh.verify_refresh_token("ann")
         self.assertEqual((raised.exception.reason, mesh.status().ready), ("unavailable", True))
 

@@ -6,7 +6,6 @@ import os
 import subprocess
 import sys
 import tracemalloc
-from unittest import mock
 
 from scripted_node import DROP, NodeTestCase, ScriptedNode, later, mark, outcome, rejection
 from support import eventually, judge
@@ -137,14 +136,13 @@ class ReportTest(NodeTestCase):
             self.assertTrue(500 <= mesh.status().blind_time == mesh.status().blind_time < 600)
 
     def test_a_refused_call_makes_the_service_unready_until_the_node_is_repaired(self):
-        for before, after in [(PROBLEM, (200, {})), ((404, {}), (404, {}))]:
-            node = ScriptedNode()
-            node.respond, node.report = lambda _: REFUSAL, mock.Mock(return_value=before)
-            mesh = self.follow(node.url)
-            self.assertEqual((outcome(mesh, "alice"), mesh.status().ready), ("unavailable", False))
-            self.assertIn("no issuer accepts", mesh.status().setup_error)
-            node.respond, node.report.return_value = lambda _: rejection("malformed"), after
-            eventually(lambda mesh=mesh: mesh.status().ready)
+        node = ScriptedNode()
+        node.respond, node.report = lambda _: REFUSAL, lambda _: PROBLEM
+        mesh = self.follow(node.url)
+        self.assertEqual((outcome(mesh, "alice"), mesh.status().ready), ("unavailable", False))
+        self.assertIn("no issuer accepts", mesh.status().setup_error)
+        node.report = lambda _: (200, {})
+        eventually(lambda: mesh.status().ready)
 
     def test_a_problem_counts_if_an_adapter_needs_the_nodes_and_all_confirm_it(self):
         first, second, mesh = self.pair()

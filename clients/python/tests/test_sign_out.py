@@ -63,7 +63,7 @@ class SignOutTest(NodeTestCase):
         with self.assertLogs("authmesh") as log:
             self.assertFalse(mesh.sign_out(subject="alice").complete)
         self.assertIn("clock: it differs", "".join(log.output))
-        node.receipt["state"] = "unconfirmed"
+        node.receipt.update(state="unconfirmed", succeeded=False)
         with self.assertRaises(SignOutError) as caught:
             mesh.sign_out(subject="bob")
         self.assertEqual(pickle.loads(pickle.dumps(caught.exception)).receipt.state, "unconfirmed")
@@ -117,7 +117,7 @@ class CallerTest(NodeTestCase):
             node.sign_out.assert_called_with({**target, "why": "left"})
             self.assertEqual(outcome(mesh, f"user{index}"), "revoked")
 
-    def test_tokens_only_is_sent_only_if_it_is_set_and_is_never_dropped(self):
+    def test_tokens_only_is_sent_only_if_it_is_set(self):
         (node, mesh), fake, claims = self.scripted(), FakeMesh(), {"claims": {**ALICE, "sid": "a"}}
         node.sign_out = lambda _: (200, {"receipt": node.receipt, "marks": [], "key": KEY})
         calls = {"sign_out": {"subject": "alice"}, "sign_out_user": claims, "sign_out_session": claims}
@@ -128,11 +128,6 @@ class CallerTest(NodeTestCase):
                 asyncio.run(getattr(each, f"{name}_async")(**target, tokens_only=True))
                 self.assertRaises(TypeError, getattr(each, name), **target, tokens_only="no")
             self.assertEqual([request.get("tokens_only") for request in requests], [None, True, True] * 3)
-        node.sign_out = lambda _: (400, {"error_description": "the body has a missing or unknown field"})
-        self.assertRaisesRegex(SignOutError, "upgrade the node", mesh.sign_out_user, ALICE, tokens_only=True)
-        old_then_new = [node.sign_out({}), (200, {"receipt": node.receipt, "marks": [], "key": KEY})]
-        node.sign_out = mock.Mock(side_effect=old_then_new)
-        self.assertTrue(mesh.sign_out_user(ALICE, tokens_only=True).succeeded)
 
     def test_an_error_without_a_receipt_says_whether_repeating_can_help(self):
         node, mesh = self.scripted()
@@ -143,19 +138,6 @@ class CallerTest(NodeTestCase):
         self.assertRaises(TypeError, mesh.sign_out_user, "alice")
         mesh.close()
         self.assertFalse(self.failure(mesh.sign_out_user, ALICE).retryable)
-
-    def test_an_old_node_gets_only_an_equivalent_request(self):
-        node, mesh = self.scripted()
-        node.deliver(mesh, issuers=VECTORS["issuers"])
-        response = {"receipt": node.receipt, "marks": [], "key": KEY}
-        node.sign_out = lambda request: (404, {}) if "claims" in request else (200, response)
-        for vector in VECTORS["old_nodes"]:
-            call, claims = getattr(mesh, f"sign_out_{vector['kind']}"), vector["claims"]
-            if vector["request"]:
-                call(claims)
-            else:
-                self.assertFalse(self.failure(call, claims).retryable)
-            self.assertEqual(node.requests[-1], vector["request"] or {"claims": claims})
 
     def test_the_fake_signs_out_sessions_and_users_but_no_api_keys(self):
         mesh, key = FakeMesh(), {**ALICE, "iss": ALICE["iss"] + "/api-keys"}

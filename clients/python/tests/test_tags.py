@@ -79,13 +79,12 @@ class TagTest(NodeTestCase):
         release.set()
         self.assertEqual((early.result(), outcome(mesh, "ann")), ("accepted", "invalid"))
 
-    def test_the_cache_is_off_until_the_stream_moves_to_an_old_node(self):
+    def test_the_cache_is_off_while_the_list_is_empty(self):
         self.patch("_stream.tags._MAX_NODE_LAG", 0)
         node, mesh = self.tagged()
         node.deliver_tags(mesh)
         self.assertEqual([self.hits("alice", "carol") for _ in range(2)], [[], []])
-        node.tags = None
-        node.cut_streams()
+        node.deliver_tags(mesh, "a")
         eventually(lambda: self.hits("alice"))
         self.assertEqual(self.hits("bob"), [])
 
@@ -98,7 +97,7 @@ class TagTest(NodeTestCase):
             with later(seconds):
                 self.assertEqual((outcome(mesh, "alice"), mesh.status().hits), (expected, 0))
 
-    def test_the_leases_of_an_old_node_do_not_confirm_the_tags(self):
+    def test_the_leases_of_a_starting_node_do_not_confirm_the_tags(self):
         node, mesh = self.tagged(1000)
         node.is_streaming = False
         node.cut_streams()

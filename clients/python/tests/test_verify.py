@@ -299,7 +299,7 @@ class OutageTest(NodeTestCase):
             ((503, {"reason": "blind"}), "revocations may be missing", False),
             ((403, {"error_description": "no issuer"}), "no issuer", False),
             ((404, {"error_description": "no followers"}), "no followers", False),
-            ((404, ""), "upgrade the node", True),
+            ((404, ""), "the address has no path", True),
         ]:
             node.respond, fallback = lambda _, response=response: response, mock.Mock(return_value=claims)
             with later(90):

@@ -1,4 +1,4 @@
-//! Tests followers with other versions, behind nginx, and after a key was stolen.
+//! Tests followers with the previous release, behind nginx, and after a key was stolen.
 
 use std::time::Duration;
 
@@ -14,15 +14,6 @@ use super::nginx::{self, layer};
 use super::watcher::Watchers;
 use super::{Packages, SETTINGS, secret};
 
-/// The last commit whose packages and nodes could not resume a stream.
-const COMMIT_WITHOUT_CURSOR: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
-/// The last commit whose packages had no cache, and whose nodes could not verify tokens for them.
-pub(super) const COMMIT_WITHOUT_CACHE: &str = "6f96507733e11e50279fb3cb8772d95fbaf98ac9";
-/// The last commit whose packages could not sign a caller out by their claims.
-const COMMIT_WITHOUT_CALLERS: &str = "3c2828bcbe358be064e77be7fc64d7901735ce1b";
-/// The first release whose packages read tags and send reports.
-const COMMIT_WITH_TAGS: &str = "a8975bd415889e5955cc10a866e45dca99da599e";
-const COMMIT_WITH_OWN_TOKENS: &str = "e94d03e8eb269b6a94562b53d618d2243bc185ef";
 pub(super) const COMMIT_OF_LAST_RELEASE: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -43,47 +34,34 @@ async fn crash_and_restart(fleet: &mut Fleet, index: usize) {
 }
 
 /// The followers reconnect after a restart of the node, and then get a revocation.
-async fn assert_compatible(versions: &[&Packages], program: &Program) {
+async fn assert_compatible(packages: &Packages, program: &Program) {
     let cluster = Cluster::start().await;
     let idp = &cluster.idp;
     let mut fleet = start_nodes(&cluster, 1, program).await;
     let url = format!("http://{}", fleet.node(0).address());
     let (secret, token) = (secret(fleet.node(0)), idp.token("alice"));
-    let mut all = Vec::new();
-    for packages in versions {
-        let watchers = Watchers::start(packages, &[&url, &secret, &token]);
-        watchers.until("accepted").await;
-        all.push(watchers);
-    }
+    let watchers = Watchers::start(packages, &[&url, &secret, &token]);
+    watchers.until("accepted").await;
     crash_and_restart(&mut fleet, 0).await;
     fleet.node(0).revoke(&json!({ "subject": "alice" })).await;
-    for watchers in all {
-        watchers.until("revoked").await;
-    }
+    watchers.until("revoked").await;
 }
 
-pub(super) fn install_from(commit: &str) -> Packages {
-    Packages::install_from(commit)
-        .unwrap_or_else(|| tools::missing_input(&format!("this clone does not have the commit {commit}")))
+pub(super) fn previous_packages() -> Packages {
+    Packages::install_from(COMMIT_OF_LAST_RELEASE).unwrap_or_else(|| {
+        tools::missing_input(&format!("this clone does not have the commit {COMMIT_OF_LAST_RELEASE}"))
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn old_packages_follow_a_new_node() {
-    let commits = [
-        COMMIT_WITHOUT_CURSOR,
-        COMMIT_WITHOUT_CACHE,
-        COMMIT_WITHOUT_CALLERS,
-        COMMIT_WITH_TAGS,
-        COMMIT_WITH_OWN_TOKENS,
-        COMMIT_OF_LAST_RELEASE,
-    ];
-    assert_compatible(&commits.map(install_from).each_ref(), &Program::authmesh()).await;
+async fn the_packages_of_the_previous_release_follow_a_new_node() {
+    assert_compatible(&previous_packages(), &Program::authmesh()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_packages_follow_the_previous_release() {
     match Program::previous() {
-        Some(program) => assert_compatible(&[&Packages::install()], &program).await,
+        Some(program) => assert_compatible(&Packages::install(), &program).await,
         None => tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set"),
     }
 }

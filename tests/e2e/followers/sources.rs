@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use authmesh_test_support::packages::{NPM_TARBALL, OLD_FOLDER, WHEEL};
+use authmesh_test_support::packages::{NPM_TARBALL, WHEEL};
 use authmesh_test_support::process::{command, run};
 use authmesh_test_support::repository::root;
 use authmesh_test_support::tools;
@@ -90,19 +90,6 @@ fn the_go_modules_are_formatted_and_free_of_lint() {
         1,
         "the package has no dependencies"
     );
-}
-
-#[test]
-fn pip_installs_the_package_from_its_former_place_in_the_repository() {
-    if !root().join(".git").exists() {
-        tools::missing_input("this folder is not a Git clone");
-    }
-    let site = tempfile::tempdir().unwrap();
-    let url = format!("git+file://{}#subdirectory={OLD_FOLDER}/python", root().display());
-    let mut pip = command(tools::python());
-    pip.args(["-m", "pip", "install", "--quiet", "--no-build-isolation", "--no-index"]);
-    run(pip.arg("--target").arg(site.path()).arg(url));
-    assert!(site.path().join("authmesh/fastapi.py").is_file());
 }
 
 #[test]

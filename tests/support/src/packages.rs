@@ -14,8 +14,6 @@ use crate::process::{Process, command, run};
 use crate::repository::root;
 use crate::{eventually, tools};
 
-/// Where earlier commits have the packages.
-pub const OLD_FOLDER: &str = "crates/authmesh-server/clients";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The name of the package for Node.js in a release.
@@ -64,15 +62,10 @@ impl Packages {
     pub fn install_from(commit: &str) -> Option<Self> {
         let packages = Self::empty();
         let folder = packages.folder.path();
-        let archive = |source: &str| {
-            let mut git = command("git");
-            git.args(["archive", "--prefix=old/", "--output"]);
-            git.arg(folder.join("old.tar"))
-                .arg(format!("{commit}:{source}"))
-                .current_dir(root());
-            git.output().unwrap().status.success()
-        };
-        if !archive("clients") && !archive(OLD_FOLDER) {
+        let mut git = command("git");
+        git.args(["archive", "--prefix=old/", "--output"]);
+        git.arg(folder.join("old.tar")).arg(format!("{commit}:clients"));
+        if !git.current_dir(root()).output().unwrap().status.success() {
             return None;
         }
         run(command("tar").args(["-xf", "old.tar"]).current_dir(folder));

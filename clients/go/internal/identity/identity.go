@@ -1,4 +1,4 @@
-// Package identity reads IDs from claims, so that the mesh and its fake read them alike.
+// Package identity reads IDs from claims for the mesh and its fakes.
 package identity
 
 import (
@@ -40,14 +40,12 @@ type Kind struct {
 	Name string
 	// Claim is the standard claim with the ID.
 	Claim string
-	// Number stands for this kind of ID on the stream.
-	Number int
 }
 
 // The kinds.
 var (
-	User    = Kind{"user", "sub", 4}
-	Session = Kind{"session", "sid", 3}
+	User    = Kind{"user", "sub"}
+	Session = Kind{"session", "sid"}
 )
 
 // APIKeysSuffix ends the issuer of API keys. The sessions of their owners are at the issuer without it.

@@ -40,9 +40,9 @@ func (n *Node) consume(use wire.Use) any {
 		return p
 	}
 	n.end(n.find(func(other *row) bool { return other.Owner == r.Owner && other.Kind == r.Kind })...)
-	consumed := wire.Consumption{Record: r.Record}
+	consumed := wire.Consumption{Record: r.Record, Confirmed: true}
 	if r.request.Ends != "" {
-		consumed.Confirmed = n.endKind(r.Owner, r.request.Ends).Confirmed
+		consumed.Confirmed = *n.endKind(r.Owner, r.request.Ends).Confirmed
 	}
 	return consumed
 }

@@ -65,11 +65,6 @@ class Entry {
     return BY_CLAIMS.get(claims);
   }
 
-  /** A node omits an empty `named`. Only one that sends tags would have sent it otherwise. */
-  get reportsNamedClaims() {
-    return this.named !== undefined || this.tag !== undefined;
-  }
-
   get isCacheable() {
     return this.#ttl > 0;
   }

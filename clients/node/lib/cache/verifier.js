@@ -18,8 +18,6 @@ const { parseJwtPart } = require('../stream/names.js');
 /** @import { Loader } from './loader.js' */
 /** @import { Store } from './store.js' */
 
-const UPGRADE = 'upgrade the node, which is too old for routes that require roles or claims';
-
 /** Decides between the cache, a node and the fallback. docs/design/protocol/followers.md has the rules. */
 class Verifier {
   #store;
@@ -130,10 +128,6 @@ class Verifier {
   #accept(entry, { scopes, requirements }) {
     const { claims, named } = entry;
     requireScopes(typeof claims.scope === 'string' ? claims.scope : undefined, scopes);
-    if (requirements.length > 0 && !entry.reportsNamedClaims) {
-      this.#reporter.warnRarely('named claims', UPGRADE);
-      throw new Refused('unavailable', { detail: UPGRADE });
-    }
     requireClaims(requirements, claims, named);
     return claims;
   }

@@ -56,13 +56,12 @@ function classify(call, response) {
     case 202:
       return call === 'verify' && body?.pending === true ? 'pending' : 'no_response';
     case 400:
-      // During an upgrade, another node may know the field.
-      if (call === 'sign_out' && isDescribed && body.error_description.includes('unknown field')) return 'refused';
       return isDescribed ? 'invalid' : 'refused';
     case 401:
     case 403:
       return 'refused';
     case 404:
+      // A node describes its own 404, so any other is usually due to a wrong path or proxy.
       return isDescribed ? 'refused' : 'too_old';
     case 503:
       if (typeof body?.reason !== 'string') return 'no_response';
@@ -75,8 +74,7 @@ function classify(call, response) {
 /** @param {any} body */
 function classifyVerdict(body) {
   if (typeof body?.active !== 'boolean') return 'no_response';
-  // An old node sends only `stale`.
-  return body.active && (body.blind ?? body.stale) === true ? 'blind' : 'answer';
+  return body.active && body.blind === true ? 'blind' : 'answer';
 }
 
 /** @param {any} receipt */

@@ -2,7 +2,6 @@
 
 const { performance } = require('../builtins.js');
 const { Call } = require('./call.js');
-const { classify } = require('./decide.js');
 const { Limiter } = require('./limiter.js');
 
 /** @import { State } from '../stream/state.js' */
@@ -81,10 +80,8 @@ class Nodes {
         }
 
         const endpoint = call.nextEndpoint();
-        // An old node ignores `timeout_ms`, and waits for its provider.
-        const timeout = call.hasTriedAll && !this.#state.hasTimeouts ? SLOW_TIMEOUT : FAST_TIMEOUT;
         const json = `{${fields},"timeout_ms":${FAST_NODE_TIMEOUT}}`;
-        const response = await endpoint.post('verify', json, timeout, isBackground);
+        const response = await endpoint.post('verify', json, FAST_TIMEOUT, isBackground);
         this.#fast.release();
 
         let step = call.receive(endpoint, response);
@@ -155,14 +152,7 @@ class Nodes {
 
     try {
       if (this.#state.isClosed) return CLOSED;
-      const response = await endpoint.post(
-        'verify/slow',
-        `{${fields},"timeout_ms":${SLOW_NODE_TIMEOUT}}`,
-        SLOW_TIMEOUT,
-      );
-      if (classify('verify', response) !== 'too_old') return response;
-      // A proxy has chosen an old node this time.
-      return await endpoint.post('verify', `{${fields}}`, SLOW_TIMEOUT);
+      return await endpoint.post('verify/slow', `{${fields},"timeout_ms":${SLOW_NODE_TIMEOUT}}`, SLOW_TIMEOUT);
     } finally {
       pool.release();
       if (pool.isIdle) this.#slow.delete(name);

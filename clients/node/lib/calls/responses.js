@@ -46,7 +46,7 @@ function explain({ status, text }, outcome) {
   if (status === 200) return 'the response is not from authmesh';
   const explanation = explanationIn(text);
   const cause = explanation ? `status ${status} (${explanation})` : `status ${status}`;
-  return outcome === 'too_old' ? `${cause}: upgrade the node, or check the address and proxy` : cause;
+  return outcome === 'too_old' ? `${cause}: check the proxy, and that the address has no path` : cause;
 }
 
 /** @param {any} body */

@@ -39,7 +39,6 @@ class ReportSender {
   #process = crypto.randomBytes(16).toString('hex');
   #sequence = 0;
   #acknowledged = { hits: 0, misses: 0, stale: 0, miss_ms: 0, blind_ms: 0, rejections: {} };
-  #isNodeTooOld = false;
   #isSending = false;
   #isClosed = false;
   #dueAt = Infinity;
@@ -60,7 +59,6 @@ class ReportSender {
   }
 
   onNewStream() {
-    this.#isNodeTooOld = false;
     this.#sendWithin(FIRST_DELAY);
   }
 
@@ -69,7 +67,7 @@ class ReportSender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     clearTimeout(this.#timer);
-    if (!this.#isNodeTooOld && this.#status().loaded) {
+    if (this.#status().loaded) {
       const [endpoint] = this.#router.order();
       const timer = setTimeout(() => endpoint.closeBusy(), CLOSING_TIMEOUT);
       await this.#post(endpoint, true);
@@ -93,11 +91,7 @@ class ReportSender {
     this.#sendWithin(this.#isSending ? FIRST_DELAY : MAX_INTERVAL - Math.random() * JITTER);
     if (this.#isSending || !this.#status().loaded) return;
     this.#isSending = true;
-    if (!this.#isNodeTooOld) await this.#report();
-    if (this.#isNodeTooOld && this.#nodes.setupError) {
-      // Only a verdict, on any token, shows that an old node accepts this service again.
-      await this.#nodes.verify('"token":"probe"', { isKnown: false, isBackground: true });
-    }
+    await this.#report();
     this.#isSending = false;
   }
 
@@ -107,12 +101,10 @@ class ReportSender {
     let problem;
     let isConfirmed = true;
 
-    for (const [index, endpoint] of this.#router.order().entries()) {
+    for (const endpoint of this.#router.order()) {
       const response = await this.#post(endpoint, false);
-      const outcome = classify('verify', response);
-      if (index === 0 && outcome === 'too_old') this.#isNodeTooOld = true;
       if (response.status !== 200 || !response.body) {
-        isConfirmed &&= outcome === 'refused';
+        isConfirmed &&= classify('verify', response) === 'refused';
       } else if (typeof response.body.problem === 'string') {
         problem = printable(response.body.problem);
       } else {

@@ -100,7 +100,7 @@ class Session {
   hasTable = false;
   /** Whether the stream has delivered a lease in time. */
   hasRenewed = false;
-  /** Whether the node has sent its tags. An old node never does. */
+  /** Whether the node has sent its tags. A node that is still fetching a JWKS sends none. */
   hasTags = false;
   #state;
   #hasOtherNodes;
@@ -134,7 +134,6 @@ class Session {
       // Another key means another cluster. The old table stays in use until the new one is complete.
       this.#table = message.key === state.table?.key ? state.table : new Table(message.key);
       state.clearFailure(this.url.host);
-      state.hasTimeouts = message.timeouts === true;
     }
 
     state.apply(this.#table, message);

@@ -29,8 +29,6 @@ class State {
   closedAt;
   /** @type {URL | undefined} The stream that is open and has delivered a lease. */
   streamUrl;
-  /** Whether the node of the latest stream responds within the `timeout_ms` of a call. */
-  hasTimeouts = false;
   /** @type {number | undefined} The sum of the gaps between leases, in milliseconds. Set by the first lease. */
   #pastBlindTime;
   /** The end of the lease. Before the first lease, the time when this state was created. */
@@ -157,8 +155,6 @@ class State {
     this.#failures.clear();
     this.#outage = undefined;
     if (hasTags) table.tags.confirm(lease);
-    // An old node would never turn the cache on again.
-    else if (table.tags.isCacheOff) table.tags.replace(undefined);
     if (this.streamUrl !== url) {
       this.streamUrl = url;
       this.#owner.onNewStream();

@@ -19,7 +19,6 @@ const { Tags } = require('./tags.js');
  * @property {string[]} [withdrawn]
  * @property {[since: number, seconds: number][]} [lifetimes]
  * @property {string[]} [tags]
- * @property {boolean} [timeouts]
  * @property {number} [until]
  * @property {string} [cursor]
  */

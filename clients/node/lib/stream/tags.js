@@ -21,13 +21,13 @@ class Tags {
     return this.#validFrom?.size === 0;
   }
 
-  /** @param {string[] | undefined} tags `undefined` forgets the list. */
+  /** @param {string[]} tags */
   replace(tags) {
     const old = this.#validFrom;
     const current = new Set(tags);
     const hasRemoval = this.isCacheOff || [...(old?.keys() ?? [])].some((tag) => !current.has(tag));
     if (hasRemoval) this.lastRemoval = performance.now();
-    this.#validFrom = tags && new Map(tags.map((tag) => [tag, old?.get(tag) ?? this.lastRemoval]));
+    this.#validFrom = new Map(tags.map((tag) => [tag, old?.get(tag) ?? this.lastRemoval]));
   }
 
   /** @param {Instant} lease A lease on a stream that has sent its tags. */

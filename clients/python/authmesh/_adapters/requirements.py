@@ -40,12 +40,7 @@ class Requirements:
         if self.scopes:
             require_scopes(claims, self.scopes)
         for name, values in self.claims:
-            source = claims
-            if type(claims) is NodeClaims:
-                if (named := claims.named) is None:
-                    raise Refused(Reason.UNAVAILABLE, "upgrade the node, which is too old for required roles or claims")
-                if name in named:
-                    source = named
+            source = claims.named if type(claims) is NodeClaims and name in claims.named else claims
             if values.isdisjoint(_to_strings(source.get(name))):
                 raise Refused(Reason.INSUFFICIENT_SCOPE, f"the claim {name} does not match", code="insufficient_claims")
 

@@ -60,10 +60,8 @@ class Entry:
         """Raises `LookupError`, `TypeError` or `ValueError` if the response is malformed."""
         claims = response["claims"]
         names = response["names"]
-        # A node omits `named` if nothing is hidden. A node without tags never sends it.
-        if (named := response.get("named")) is None and "tag" in response:
-            named = _NOTHING_HIDDEN
-        if not (isinstance(claims, dict) and isinstance(names, list) and (named is None or isinstance(named, dict))):
+        named = response.get("named", _NOTHING_HIDDEN)
+        if not (isinstance(claims, dict) and isinstance(names, list) and isinstance(named, dict)):
             raise TypeError("the claims or the names have the wrong type")
         # Joining also checks that the names are strings.
         if not "".join(names):

@@ -130,6 +130,6 @@ class Call(abc.ABC, Generic[_T]):
     def _explain(self, outcome: Outcome, response: Response | str, body: Mapping[str, Any]) -> Failure:
         message = response if isinstance(response, str) else response.describe()
         if outcome is Outcome.TOO_OLD:
-            message += ": upgrade the node, or check that the address has no path"
+            message += ": check the proxy, and that the address has no path"
         code = printable(body["reason"]) if outcome in (Outcome.UNDECIDED, Outcome.PROVIDER_FAILED) else ""
         return Failure(outcome, f"{self.node.endpoint.host}: {message}", code)

@@ -33,15 +33,12 @@ class CallerSignOut(NamedTuple):
     def options(self) -> dict[str, Any]:
         return omit_defaults({"why": self.why, "tokens_only": self.tokens_only})
 
-    @property
-    def standard_id(self) -> str | None:
-        return to_id(self.claims.get("sub" if self.kind == "user" else "sid"))
-
     def to_target(self) -> dict[str, Any] | None:
-        """The arguments of `sign_out` by the standard claims, for the fake and older nodes. `None` without an ID."""
-        if not self.standard_id or (self.kind == "session" and is_api_key(self.claims)):
+        """The arguments of `sign_out` by the standard claims, for the fake. `None` without an ID."""
+        standard_id = to_id(self.claims.get("sub" if self.kind == "user" else "sid"))
+        if not standard_id or (self.kind == "session" and is_api_key(self.claims)):
             return None
-        target = {"subject" if self.kind == "user" else "session": self.standard_id}
+        target = {"subject" if self.kind == "user" else "session": standard_id}
         if isinstance(issuer := self.claims.get("iss"), str):
             # The sessions of an API key's owner are at the issuer without the suffix.
             target["issuer"] = issuer.removesuffix(_API_KEYS_SUFFIX)
@@ -49,7 +46,6 @@ class CallerSignOut(NamedTuple):
 
 
 def omit_defaults(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """An older node rejects a field that it does not know, whatever its value."""
     return {name: value for name, value in fields.items() if value is not None and value is not False}
 
 

@@ -16,6 +16,7 @@ class Outcome(enum.IntEnum):
     """How an attempt has ended. If the attempts of a call end differently, the highest value counts."""
 
     NO_RESPONSE = enum.auto()
+    #: The address has no such endpoint, usually because of a wrong path or proxy.
     TOO_OLD = enum.auto()
     #: The secret or the node's configuration is wrong.
     REFUSED = enum.auto()
@@ -53,14 +54,13 @@ def decide(
 
 def _classify(call: CallKind, status: int, body: Mapping[str, Any]) -> Outcome:
     if status == 200 and call == "verify" and isinstance(active := body.get("active"), bool):
-        return Outcome.BLIND if active and body.get("blind", body.get("stale")) else Outcome.ANSWER
+        return Outcome.BLIND if active and body.get("blind") else Outcome.ANSWER
     if status == 200 and call == "sign_out" and isinstance(receipt := body.get("receipt"), dict):
         return Outcome.ANSWER if receipt.get("state") == "committed" else Outcome.BLIND
     if status == 202 and call == "verify" and body.get("pending") is True:
         return Outcome.PENDING
-    if status == 400 and (description := body.get("error_description")):
-        # During an upgrade, another node may know the field.
-        return Outcome.REFUSED if call == "sign_out" and "unknown field" in str(description) else Outcome.INVALID
+    if status == 400 and body.get("error_description"):
+        return Outcome.INVALID
     if status == 404 and not body.get("error_description"):
         return Outcome.TOO_OLD
     if status in (400, 401, 403, 404):

@@ -82,8 +82,6 @@ class RefreshVerifier:
             raise Refused(result.reason, result.description, code=result.code)
         if isinstance(result, Failure):
             message = result.message
-            if result.outcome is Outcome.TOO_OLD:
-                message = f"the nodes are too old to verify refresh tokens: {message}"
             self._state.reporter.warn(f"refresh {result.outcome.name}", f"cannot verify refresh tokens: {message}")
             raise Refused(Reason.BLIND if result.code == "blind" else Reason.UNAVAILABLE, message, code=result.code)
         if result.is_revoked(self._state):

@@ -11,7 +11,6 @@ from .._counters import Counters
 from .._http import Response, printable
 from .._stream.state import State
 from .._transport import Endpoint
-from .decision import Outcome, decide
 from .nodes import Node, Nodes
 from .usage import Usage
 
@@ -29,38 +28,25 @@ class ReportSender:
         self._process = os.urandom(16).hex()
         self._sequence = 0
         self._acknowledged = _to_counts(Counters())
-        #: The number of the stream during which a node has turned out to take no reports.
-        self._old_stream: int | None = None
-
-    def send(self, usage: Usage) -> None:
-        state = self._state
-        self._nodes.sweep()
-        if self._old_stream != state.stream_count:
-            self._report(usage)
-        # An unready service gets no requests that could clear the error.
-        if self._old_stream == state.stream_count and state.setup_error and any(map(_verifies, self._nodes.order())):
-            state.setup_error = None
 
     def send_last(self) -> None:
         # Under gevent, a socket works only in the thread that has opened it.
         self._nodes.close()
-        if self._old_stream != self._state.stream_count:
-            self._post(self._nodes.order()[0], Usage(), is_closing=True)
+        self._post(self._nodes.order()[0], Usage(), is_closing=True)
         self._nodes.close()
 
-    def _report(self, usage: Usage) -> None:
+    def send(self, usage: Usage) -> None:
         state = self._state
+        self._nodes.sweep()
         order = self._nodes.order()
 
         problems = []
         for node in order:
-            stream = state.stream_count
             response = self._post(node, usage)
             body = response.json() if response and response.status == 200 else None
             if body is None:
                 if node is order[0]:
                     self._nodes.preferred = order[-1].endpoint
-                    self._old_stream = stream if response and response.status == 404 else None
                     return
             elif not body.get("problem"):
                 state.setup_error = None
@@ -98,14 +84,6 @@ class ReportSender:
         if response.status == 200:
             self._acknowledged = counts
         return response
-
-
-def _verifies(node: Node) -> bool:
-    """Whether a node judges a token. This one is malformed, so that no provider is called."""
-    response = node.exchange(node.endpoint.encode_post(b"/verify", b'{"token":"?"}'), _TIMEOUT)
-    node.disconnect()
-    received = None if isinstance(response, str) else (response.status, response.json())
-    return decide("verify", received, None, False, False)[0] is Outcome.ANSWER
 
 
 def _to_counts(counters: Counters) -> dict[str, Any]:

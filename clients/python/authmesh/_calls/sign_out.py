@@ -19,11 +19,10 @@ from .._stream.instant import Instant
 from .._stream.names import to_id
 from .._stream.state import State
 from .._threads import PoolFull, ThreadPool
-from .call import Call, Failure
+from .call import Call
 from .caller import CallerSignOut, omit_defaults
 from .decision import Outcome
 from .nodes import Nodes
-from .old_nodes import infer_outcome, to_equivalent_target
 
 #: For each node, in seconds. A node may wait 16 s for the provider, and then for the next second.
 _TIMEOUT = 20.0
@@ -64,22 +63,17 @@ class Receipt:
     @property
     def succeeded(self) -> bool:
         """Whether the revocation is committed, and every configured step has succeeded. If not, the call raises."""
-        return self._outcome().get("succeeded") is True
+        return self.fields.get("succeeded") is True
 
     @property
     def retryable(self) -> bool:
         """Whether the sign-out has not succeeded, and repeating it can help."""
-        return self._outcome().get("retryable") is True
+        return self.fields.get("retryable") is True
 
     @property
     def complete(self) -> bool:
         """Whether no effect is a warning or has failed."""
         return not _problems(self)
-
-    def _outcome(self) -> Mapping[str, Any]:
-        if "succeeded" in self.fields:
-            return self.fields
-        return infer_outcome(self.state, any(effect.status == "failed" for effect in self.effects), self.fields)
 
 
 class SignOutError(AuthmeshError):
@@ -155,9 +149,9 @@ class SignOutSender:
 
     def _send(self, request: SignOutRequest | CallerSignOut) -> Receipt:
         if isinstance(request, CallerSignOut):
-            receipt = self._require_receipt(self._post_claims(request))
+            receipt = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, **request.options})
         else:
-            receipt = self._require_receipt(self._post("/sign-out", request.to_json()))
+            receipt = self._post("/sign-out", request.to_json())
 
         problems = "; ".join(_problems(receipt))
         if not receipt.succeeded:
@@ -169,23 +163,11 @@ class SignOutSender:
             _logger.warning("a sign-out is incomplete: %s", problems)
         return receipt
 
-    def _post_claims(self, request: CallerSignOut) -> Receipt | Failure:
-        result = self._post(f"/sign-out/{request.kind}", {"claims": request.claims, **request.options})
-        if isinstance(result, Failure) and result.outcome is Outcome.TOO_OLD:
-            target = to_equivalent_target(request, self._state.table)
-            return target if isinstance(target, Failure) else self._post("/sign-out", target)
-        return result
-
-    def _post(self, path: str, body: Mapping[str, Any]) -> Receipt | Failure:
+    def _post(self, path: str, body: Mapping[str, Any]) -> Receipt:
         call = _SignOutCall(self._nodes, self._state, path, body, self._apply)
         # Only the stream tells a frozen node from one that waits for the provider.
         while (result := call.attempt(call.has_better_node)) is None:
             pass
-        if isinstance(result, Failure) and "tokens_only" in body and "unknown field" in result.message:
-            return result._replace(message=f"{result.message}: upgrade the node, which is too old for tokens_only")
-        return result
-
-    def _require_receipt(self, result: Receipt | Failure) -> Receipt:
         if isinstance(result, Receipt):
             return result
         message = f"the sign-out has failed: {result.message}"

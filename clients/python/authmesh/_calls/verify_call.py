@@ -37,7 +37,6 @@ class Route(NamedTuple):
 
 _FAST = Route(b"/verify", b',"timeout_ms":50')
 _SLOW = Route(b"/verify/slow", b',"timeout_ms":10000')
-_SLOW_AT_OLD_NODE = Route(b"/verify", b"")
 
 
 class Rejection(NamedTuple):
@@ -82,19 +81,13 @@ class VerifyCall(Call[Union[Entry, Rejection]]):
         return self.node.endpoint.encode_post(self._route.path, body)
 
     def timeout(self) -> float:
-        is_short = self._state.node_takes_timeouts or bool(self._untried_nodes())
-        return _SHORT_TIMEOUT if is_short and self._route is _FAST else _LONG_TIMEOUT
+        return _SHORT_TIMEOUT if self._route is _FAST else _LONG_TIMEOUT
 
     def receive(self, response: Response | str, sent_at: Instant) -> Result | None:
-        if (route := self._route) is not _FAST:
+        if self._route is not _FAST:
             self._route = _FAST
-            if isinstance(response, Response):
-                if response.status == 202:
-                    return Failure(Outcome.PROVIDER_FAILED, "the node is still waiting for the provider")
-                if route is _SLOW and response.status == 404 and not (response.json() or {}).get("error_description"):
-                    # A proxy has chosen an old node.
-                    self._route = _SLOW_AT_OLD_NODE
-                    return None
+            if isinstance(response, Response) and response.status == 202:
+                return Failure(Outcome.PROVIDER_FAILED, "the node is still waiting for the provider")
         return Call.receive(self, response, sent_at)
 
     def _wait(self, body: Mapping[str, Any]) -> None:

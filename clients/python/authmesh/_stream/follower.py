@@ -137,7 +137,6 @@ class _Session:
             self._table = state.table if state.table and state.table.key == key else Table(key, state.sign_outs)
             if state.table and state.table is not self._table:
                 state.withdraw_results()
-            state.node_takes_timeouts = message.get("timeouts") is True
             state.clear_failure(self._host)
 
         if "tags" in message:

@@ -59,8 +59,6 @@ class State:
         self.stream_endpoint: Endpoint | None = None
         #: The number of streams that have delivered a lease.
         self.stream_count = 0
-        #: Whether the node of the latest stream responds within `timeout_ms`.
-        self.node_takes_timeouts = False
         #: Whether an adapter relies on the nodes to verify tokens.
         self.needs_verification = False
         #: Why the nodes refuse to verify tokens.
@@ -116,9 +114,6 @@ class State:
         if lease and lease.elapsed() < 0 and not self.is_closed:
             if has_tags:
                 self.tags_end = lease.plus(_TAG_GRACE)
-            elif self.tags.is_cache_off:
-                # An old node would never say that the cache is on again.
-                self.withdraw_results()
             self.lease_end = min(self.lease_end, lease, key=Instant.elapsed)
             self.counters.record_lease(self.lease_end.monotonic)
             self._failures, self._outage = {}, None

@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::deployment::{READY_TIMEOUT, cache, until_status};
 use crate::followers::secret;
-use crate::followers::setups::{COMMIT_OF_LAST_RELEASE, install_from};
+use crate::followers::setups::{COMMIT_OF_LAST_RELEASE, previous_packages};
 
 pub(super) const FOLLOWERS: &str = "followers = [\"orders-api\"]\nfollowers_may_sign_out = [\"orders-api\"]\n";
 
@@ -45,7 +45,7 @@ impl Pair {
         if tools::previous_binary().is_none() {
             tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
         }
-        let packages = Arc::new(install_from(COMMIT_OF_LAST_RELEASE));
+        let packages = Arc::new(previous_packages());
         let go = Arc::new(tempfile::tempdir().unwrap());
         let mut git = command("git");
         git.args(["archive", &format!("{COMMIT_OF_LAST_RELEASE}:clients/go"), "--output"]);

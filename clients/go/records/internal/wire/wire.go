@@ -128,10 +128,10 @@ type Issued struct {
 // IsValid implements [Response].
 func (i Issued) IsValid() bool { return i.Record.IsValid() && i.Value != "" }
 
-// Consumption is a consumed link or code. Older nodes omit Confirmed.
+// Consumption is a consumed link or code.
 type Consumption struct {
 	Record
-	Confirmed *bool `json:"confirmed"`
+	Confirmed bool `json:"confirmed"`
 }
 
 // List has an owner's records.
@@ -159,7 +159,6 @@ type Problem struct {
 	Detail         string `json:"detail"`
 	Reason         string `json:"reason,omitzero"`
 	RefusedAlready bool   `json:"refused_already,omitzero"`
-	OwnerMatches   bool   `json:"owner_matches,omitzero"`
 	// RetryAfter is sent in a header.
 	RetryAfter int64 `json:"-"`
 }

@@ -180,8 +180,8 @@ impl TagUpdates {
         (previous != self.sent).then(|| list.to_string())
     }
 
-    /// Whether all results are outdated, although their tags may be the same: the announcement of a clear can
-    /// arrive before this node has cleared its own cache. Each clear or clock jump is reported once.
+    /// Whether all results are outdated, although their tags may be the same: the announcement of a clear can arrive
+    /// before this node has cleared its own cache. Each clear or clock jump is reported once.
     fn take_flush(&mut self, node: &Node) -> bool {
         let previous_clears = std::mem::replace(&mut self.clears, node.validity.invalidations.clears());
         let previous_boot_time = std::mem::replace(&mut self.boot_time, self.rules.as_deref().map(boot_time));

@@ -23,8 +23,7 @@ pub(super) const PATH: &str = "/follow";
 /// A follower that leaves a message unread for this long is disconnected. Its lease has long expired by then.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Carries the cursor of a follower that resumes. It is a header, because older nodes would reject an unknown query
-/// parameter.
+/// Carries the cursor of a follower that resumes.
 const LAST_EVENT_ID: &str = "last-event-id";
 
 /// The response of a node without followers.

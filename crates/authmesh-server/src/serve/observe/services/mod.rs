@@ -65,13 +65,13 @@ pub(crate) struct ServiceSummary {
     pub(super) blind_workers: u64,
     /// Number of tokens in the caches of those workers.
     pub(super) cached: u64,
-    /// Approximate memory of those caches, in bytes. `None` if no worker reports it, as with older packages.
+    /// Approximate memory of those caches, in bytes. `None` if no worker reports it.
     pub(super) cache_bytes: Option<u64>,
     /// The same for the revocations of those workers.
     pub(super) revocation_bytes: Option<u64>,
     /// The packages and versions of those workers, such as `python 0.1.0`. At most 8 are listed.
     packages: Vec<String>,
-    /// Number of open streams. Older packages have a stream, but do not report.
+    /// Number of open streams.
     pub(super) streams: u64,
     /// The sums since the node started.
     pub(super) counts: Counts,

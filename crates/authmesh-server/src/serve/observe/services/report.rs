@@ -18,7 +18,6 @@ pub(crate) struct Report {
     /// The counts that some node has already added to its sums.
     pub(super) acknowledged: Counts,
     pub(super) cached: u64,
-    /// Older packages report no memory.
     pub(super) cache_bytes: Option<u64>,
     pub(super) revocation_bytes: Option<u64>,
     pub(super) coherent: bool,

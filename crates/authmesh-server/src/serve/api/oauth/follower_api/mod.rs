@@ -69,7 +69,6 @@ impl OAuthState {
         })?;
         deserialize(&body).map_err(|error| match error {
             DeserializeError::ReservedName => bad_request(&error.to_string()),
-            // By the words "unknown field", a newer package recognizes that this node is too old for its request.
             DeserializeError::Invalid(error) if error.is_data() => {
                 bad_request("the body has a missing or unknown field, or a field of the wrong type")
             }

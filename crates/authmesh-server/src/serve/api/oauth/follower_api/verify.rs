@@ -23,7 +23,6 @@ use crate::serve::observe::telemetry::requests;
 pub(crate) const PATH: &str = "/follow/verify";
 /// For calls that wait for a provider. A proxy can give this path a longer timeout.
 pub(crate) const SLOW_PATH: &str = "/follow/verify/slow";
-/// A path instead of a field, because an older node would ignore the field and accept an access token.
 pub(crate) const REFRESH_PATH: &str = "/follow/verify/refresh";
 const MAX_CLAIM_POINTERS: usize = 1024;
 const TYPICAL_RESPONSE_BYTES: usize = 1024;
