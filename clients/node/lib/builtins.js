@@ -9,7 +9,6 @@ module.exports = {
   http: process.getBuiltinModule?.('node:http') ?? require('node:http'),
   https: process.getBuiltinModule?.('node:https') ?? require('node:https'),
   net: process.getBuiltinModule?.('node:net') ?? require('node:net'),
-  tls: process.getBuiltinModule?.('node:tls') ?? require('node:tls'),
   util: process.getBuiltinModule?.('node:util') ?? require('node:util'),
   sleep: (process.getBuiltinModule?.('node:timers/promises') ?? require('node:timers/promises')).setTimeout,
   // The global of this name is a getter, which would be a measurable part of a hit.

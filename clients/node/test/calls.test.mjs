@@ -87,6 +87,21 @@ it('bounds the size of a response', async (t) => {
   const { node, mesh } = await setUp(t);
   node.onCall = (call) => call.accept({ padding: 'x'.repeat(4 << 20) });
   await assert.rejects(mesh.verify('alice'), { status: 503, message: /longer than 4 MiB/ });
+  node.onCall = (call) => call.response.writeHead(200, { padding: 'x'.repeat(64 << 10) }).end();
+  await assert.rejects(mesh.verify('alice'), { status: 503, message: /not HTTP/ });
+});
+
+it('gives up on a response that breaks off or stalls', async (t) => {
+  const { clock, node, mesh } = await setUp(t);
+  const head = 'HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{';
+  await mesh.verify('first');
+  node.onCall = (call) => call.socket.end(head);
+  await assert.rejects(mesh.verify('alice'), { status: 503, message: /the connection broke/ });
+  node.onCall = (call) => call.socket.write(head);
+  const stalled = mesh.verify('bob').catch((error) => error);
+  await node.call(2);
+  await clock.advance(3 * SECOND);
+  assert.match((await stalled).message, /no response within 3 s/);
 });
 
 it('bounds a flood, which blocks neither known tokens nor sign-outs', async (t) => {

@@ -1,12 +1,13 @@
 'use strict';
 
+const { http, https } = require('../builtins.js');
+const { describeSocketError } = require('../errors.js');
 const { Instant } = require('../stream/instant.js');
-const { ClosedWhileIdle, Connection } = require('./connection.js');
-const { ResponseParser } = require('./parser.js');
 const { parseObject } = require('./responses.js');
+const { startTimeouts } = require('./timeouts.js');
 
 /** @import { Credentials } from '../stream/connection.js' */
-/** @import { Exchange } from './connection.js' */
+/** @import { Patience } from './timeouts.js' */
 
 /**
  * @typedef {object} Response
@@ -19,15 +20,17 @@ const { parseObject } = require('./responses.js');
 /** In milliseconds. Firewalls forget idle connections without notice, and a request on such a connection would hang. */
 const IDLE_TIMEOUT = 30_000;
 const MAX_IDLE_CONNECTIONS = 64;
+const MAX_HEAD_BYTES = 64 << 10;
+const MAX_BODY_BYTES = 4 << 20;
 
 /** Sends requests to one address, on keep-alive connections. */
 class Endpoint {
-  /** @type {Set<Connection>} */
-  #open = new Set();
-  /** @type {Connection[]} The most recently used is last. */
-  #idle = [];
-  #tls;
-  #path;
+  /** @type {Set<(cause: string) => void>} Each ends a running request. */
+  #running = new Set();
+  #lastSentAt = new Instant();
+  #protocol;
+  #agent;
+  #hostname;
   #headers;
 
   /**
@@ -36,10 +39,12 @@ class Endpoint {
    */
   constructor(streamUrl, { auth, tls }) {
     this.streamUrl = streamUrl;
-    this.#tls = tls;
-    this.#path = streamUrl.pathname;
-    const authorization = `Authorization: Basic ${Buffer.from(auth).toString('base64')}`;
-    this.#headers = [`Host: ${streamUrl.host}`, authorization, 'Content-Type: application/json'].join('\r\n');
+    this.#protocol = streamUrl.protocol === 'https:' ? https : http;
+    const pooling = { keepAlive: true, maxFreeSockets: MAX_IDLE_CONNECTIONS, timeout: IDLE_TIMEOUT };
+    this.#agent = new this.#protocol.Agent({ .../** @type {object} */ (tls), ...pooling });
+    this.#hostname = streamUrl.hostname.replace(/^\[|\]$/g, '');
+    const authorization = `Basic ${Buffer.from(auth).toString('base64')}`;
+    this.#headers = { Host: streamUrl.host, Authorization: authorization, 'Content-Type': 'application/json' };
   }
 
   /**
@@ -48,80 +53,126 @@ class Endpoint {
    * @param {string} json
    * @param {number} timeout In milliseconds.
    * @param {boolean} isBackground Whether the process may exit meanwhile.
-   * @param {Exchange['isAbandoned']} [isAbandoned]
+   * @param {Patience['isAbandoned']} [isAbandoned]
    * @returns {Promise<Response>}
    */
   post(action, json, timeout, isBackground = false, isAbandoned = undefined) {
-    const head = `POST ${this.#path}/${action} HTTP/1.1\r\n${this.#headers}`;
-    const request = `${head}\r\nContent-Length: ${Buffer.byteLength(json)}\r\n\r\n${json}`;
     const sentAt = new Instant();
-
+    // If the process was paused, the agent's timers have not closed the connections yet.
+    if (this.#lastSentAt.elapsed(sentAt) >= IDLE_TIMEOUT) this.closeIdle();
+    this.#lastSentAt = sentAt;
     return new Promise((resolve) => {
-      /** @param {Error} error */
-      const fail = (error) => resolve({ status: 0, body: null, text: error.message, sentAt });
-      /** @type {Exchange['onEnd']} */
-      const onEnd = (connection, result) => {
-        if (result instanceof ResponseParser) {
-          if (result.isReusable) this.#keep(connection, sentAt);
-          const { status, text } = result;
-          resolve({ status, body: parseObject(text), text, sentAt });
-          return;
-        }
-        // The idle connections have probably met the same fate.
-        this.closeIdle();
-        if (result instanceof ClosedWhileIdle) this.#connect(exchange, fail);
-        else fail(result);
-      };
-
-      const exchange = { request, timeout, isBackground, isAbandoned, onEnd };
-      while (this.#idle.length > 0 && sentAt.monotonic - this.#idle[0].usedAt >= IDLE_TIMEOUT) this.#idle[0].close();
-      const connection = this.#idle.pop();
-      if (connection) connection.reuse(exchange);
-      else this.#connect(exchange, fail);
+      this.#send(action, json, { timeout, isBackground, isAbandoned }, (status, text) => {
+        resolve({ status, body: status ? parseObject(text) : null, text, sentAt });
+      });
     });
+  }
+
+  /**
+   * Like `post`, but ignores the response. On an idle connection, the request is written before this returns.
+   * `node:http` writes only in the next tick, which an exiting process never reaches.
+   * @param {string} action
+   * @param {string} json
+   * @param {number} timeout In milliseconds.
+   */
+  async postLast(action, json, timeout) {
+    const socket = this.#idleSockets().findLast(({ destroyed }) => !destroyed);
+    if (!socket) return void (await this.post(action, json, timeout, true));
+    const headers = Object.entries({
+      ...this.#headers,
+      'Content-Length': Buffer.byteLength(json),
+      Connection: 'close',
+    });
+    const head = headers.map(([name, value]) => `${name}: ${value}\r\n`).join('');
+    socket.write(`POST ${this.streamUrl.pathname}/${action} HTTP/1.1\r\n${head}\r\n${json}`);
+    await new Promise((resolve) => socket.resume().once('close', resolve));
   }
 
   /** A load balancer can then choose another node for the next request. */
   closeIdle() {
-    for (const connection of this.#idle.splice(0)) connection.close();
+    for (const socket of this.#idleSockets()) socket.destroy();
   }
 
-  /** Ends the running requests. */
+  /** Ends the running requests, and leaves the idle connections open. */
   closeBusy() {
-    // A failed request would also close the idle connections.
-    const idle = this.#idle.splice(0);
-    for (const connection of this.#open) {
-      if (!idle.includes(connection)) connection.close();
-    }
-    this.#idle = idle;
+    for (const abort of this.#running) abort('the connection was closed');
+  }
+
+  close() {
+    this.closeBusy();
+    this.closeIdle();
+  }
+
+  #idleSockets() {
+    return Object.values(this.#agent.freeSockets).flatMap((sockets) => sockets ?? []);
   }
 
   /**
-   * @param {Exchange} exchange
-   * @param {(error: Error) => void} fail Gets the error for invalid TLS options.
+   * @param {string} action
+   * @param {string} json
+   * @param {Patience} patience
+   * @param {(status: number, text: string) => void} onEnd
    */
-  #connect(exchange, fail) {
+  #send(action, json, patience, onEnd) {
+    /** @type {import('node:http').ClientRequest} */
+    let request;
     try {
-      this.#open.add(new Connection(this.streamUrl, this.#tls, exchange, this.#forget));
+      request = this.#protocol.request({
+        agent: this.#agent,
+        hostname: this.#hostname,
+        port: this.streamUrl.port,
+        method: 'POST',
+        path: `${this.streamUrl.pathname}/${action}`,
+        headers: this.#headers,
+        maxHeaderSize: MAX_HEAD_BYTES,
+      });
     } catch (error) {
-      fail(/** @type {Error} */ (error));
+      // The TLS options are invalid.
+      return onEnd(0, /** @type {Error} */ (error).message);
     }
-  }
 
-  /**
-   * @param {Connection} connection
-   * @param {Instant} usedAt
-   */
-  #keep(connection, usedAt) {
-    connection.usedAt = usedAt.monotonic;
-    if (this.#idle.push(connection) > MAX_IDLE_CONNECTIONS) this.#idle[0].close();
-  }
+    /** Returns whether the request was still running. */
+    const finish = () => {
+      stopTimeouts();
+      return this.#running.delete(abort);
+    };
+    /** @param {string} cause */
+    const abort = (cause, shouldRepeat = false) => {
+      if (!finish()) return;
+      request.destroy();
+      if (shouldRepeat) this.#send(action, json, patience, onEnd);
+      else onEnd(0, cause);
+    };
+    /** @param {string} cause */
+    const fail = (cause, shouldRepeat = false) => {
+      // The idle connections have probably met the same fate.
+      if (this.#running.has(abort)) this.closeIdle();
+      abort(cause, shouldRepeat);
+    };
+    const stopTimeouts = startTimeouts(request, patience, fail);
+    this.#running.add(abort);
 
-  /** @param {Connection} connection */
-  #forget = (connection) => {
-    this.#open.delete(connection);
-    this.#idle = this.#idle.filter((other) => other !== connection);
-  };
+    let hasResponse = false;
+    request.on('error', (/** @type {NodeJS.ErrnoException} */ error) => {
+      if (error.code?.startsWith('HPE_')) fail('the response is not HTTP');
+      // The node may have closed an idle connection just before the request.
+      else fail(describeSocketError(error), request.reusedSocket && !hasResponse);
+    });
+    request.on('response', (response) => {
+      hasResponse = true;
+      /** @type {Buffer[]} */
+      const chunks = [];
+      let length = 0;
+      response.on('error', () => fail('the connection broke'));
+      response.on('data', (chunk) => {
+        length += chunk.length;
+        if (length > MAX_BODY_BYTES) fail('the response is longer than 4 MiB');
+        else chunks.push(chunk);
+      });
+      response.on('end', () => finish() && onEnd(response.statusCode ?? 0, Buffer.concat(chunks).toString()));
+    });
+    request.end(json);
+  }
 }
 
 module.exports = { Endpoint };

@@ -5,7 +5,6 @@ const { classify } = require('../calls/decide.js');
 const { printable } = require('../errors.js');
 
 /** @import { Status } from '../../types/index.js' */
-/** @import { Endpoint } from '../calls/endpoint.js' */
 /** @import { Nodes } from '../calls/nodes.js' */
 /** @import { Router } from '../calls/router.js' */
 
@@ -69,8 +68,8 @@ class ReportSender {
     clearTimeout(this.#timer);
     if (this.#status().loaded) {
       const [endpoint] = this.#router.order();
-      const timer = setTimeout(() => endpoint.closeBusy(), CLOSING_TIMEOUT);
-      await this.#post(endpoint, true);
+      const timer = setTimeout(() => endpoint.close(), CLOSING_TIMEOUT);
+      await endpoint.postLast('report', JSON.stringify(this.#createReport(true)), TIMEOUT);
       clearTimeout(timer);
     }
     running.delete(this);
@@ -102,7 +101,9 @@ class ReportSender {
     let isConfirmed = true;
 
     for (const endpoint of this.#router.order()) {
-      const response = await this.#post(endpoint, false);
+      const report = this.#createReport(false);
+      const response = await endpoint.post('report', JSON.stringify(report), TIMEOUT, true);
+      if (response.status === 200 && response.body) this.#acknowledged = report.counts;
       if (response.status !== 200 || !response.body) {
         isConfirmed &&= classify('verify', response) === 'refused';
       } else if (typeof response.body.problem === 'string') {
@@ -117,20 +118,14 @@ class ReportSender {
     if (problem && isConfirmed) nodes.setupError = problem;
   }
 
-  /**
-   * @param {Endpoint} endpoint
-   * @param {boolean} closing
-   */
-  async #post(endpoint, closing) {
+  /** @param {boolean} closing */
+  #createReport(closing) {
     const status = this.#status();
     const { hits, misses, stale, missTime, blindTime, rejections, cached, coherent, ready } = status;
     const memory = { cache_bytes: status.cacheBytes, revocation_bytes: status.revocationBytes };
     const counts = { hits, misses, stale, miss_ms: missTime, blind_ms: blindTime, rejections };
     const sender = { process: this.#process, sequence: ++this.#sequence, package: 'node', version: VERSION };
-    const report = { ...sender, counts, acknowledged: this.#acknowledged, cached, ...memory, coherent, ready, closing };
-    const response = await endpoint.post('report', JSON.stringify(report), TIMEOUT, true);
-    if (response.status === 200 && response.body) this.#acknowledged = counts;
-    return response;
+    return { ...sender, counts, acknowledged: this.#acknowledged, cached, ...memory, coherent, ready, closing };
   }
 }
 

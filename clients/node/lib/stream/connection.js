@@ -3,7 +3,7 @@
 // Reads one stream of Server-Sent Events from one node.
 
 const { http, https, net } = require('../builtins.js');
-const { LOOKUP_TIMEOUT } = require('../calls/connection.js');
+const { LOOKUP_TIMEOUT } = require('../calls/timeouts.js');
 const { explanationIn, parseObject } = require('../calls/responses.js');
 const { SetupError, describeSocketError } = require('../errors.js');
 const { Instant } = require('./instant.js');
