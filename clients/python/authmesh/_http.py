@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import json
 import re
-import sys
-from functools import lru_cache
-from typing import Any, NamedTuple
+from typing import Any
+
+from httptools import HttpParserError, HttpParserUpgrade, HttpResponseParser
 
 _MAX_HEAD_BYTES = 1 << 16
 _MAX_BODY_BYTES = 4 << 20
 _MAX_DESCRIPTION_LENGTH = 500
 
-_STATUS_LINE = re.compile(rb"HTTP/1\.([01]) ([1-9][0-9][0-9])(?![^ \r])")
-_FRAMING_HEADER = re.compile(rb"\n(content-length|transfer-encoding|connection):[ \t]*([^\r]*)")
-#: The line break that ends a chunk counts as the start of the next one.
-_CHUNK_START = re.compile(rb"\r\n([0-9A-Fa-f]{1,15})[ \t]*(?:;[^\r\n]*)?\r\n")
 _decode_json = json.JSONDecoder().raw_decode
 
 
@@ -36,48 +32,41 @@ class Response:
     is_reusable = False
     #: What `collect` has received.
     body = b""
-    _head = b""
-    _unparsed = b""
-    _is_chunked = False
-    #: `None` if the body ends with the connection.
-    _length: int | None = 0
-    #: The bytes that the body, or its current chunk, still lacks.
-    _missing = 0
+    #: The bytes received since the last part of the body. The parser has no limit for headers and trailers.
+    _overhead = 0
+
+    def __init__(self) -> None:
+        self._headers: dict[bytes, bytes] = {}
+        self._parts: list[bytes] = []
+        self._parser = HttpResponseParser(self)
 
     def decode(self, data: bytes) -> bytes:
         """Returns the part of the body that has arrived with this data."""
         if not data:
-            if self._length is not None:
+            is_chunked = self.header("Transfer-Encoding").lower().endswith("chunked")
+            if not self.status or is_chunked or self.header("Content-Length"):
                 raise ConnectionError("the connection broke")
             self.is_complete = True
             return b""
 
-        if self._unparsed:
-            data = self._unparsed + data
-            self._unparsed = b""
-
-        while not self.status:
-            head, separator, data = data.partition(b"\r\n\r\n")
-            if not separator:
-                if not b"HTTP/".startswith(head[:5]):
-                    raise NotHttp("the response is not HTTP")
-                self._keep(head)
-                return b""
-            self._head = head
-            self.status, self._length, self._is_chunked, self.is_reusable = _parse_head(head)
-            self._missing = sys.maxsize if self._length is None else self._length
-            if self._is_chunked:
-                data = b"\r\n" + data
-
-        if self._is_chunked:
-            return self._decode_chunks(data)
-
-        self._missing -= len(data)
-        self.is_complete = self._missing <= 0
-        if self._missing < 0:
+        try:
+            self._parser.feed_data(data)
+        except (HttpParserError, HttpParserUpgrade) as error:
+            if not self.status:
+                raise NotHttp(f"the response is not HTTP ({error})") from None
+            if not self.is_complete:
+                raise ValueError(f"the response is malformed ({error})") from None
             self.is_reusable = False
-            return data[: self._missing]
-        return data
+        if self.is_complete:
+            # The parser refers to this object, and the cycle would wait for the garbage collector.
+            del self._parser
+
+        body = b"".join(self._parts)
+        self._parts.clear()
+        self._overhead = 0 if body else self._overhead + len(data)
+        if self._overhead > _MAX_HEAD_BYTES:
+            raise ValueError("the headers of the response are longer than 64 KiB")
+        return body
 
     def collect(self, data: bytes) -> bool:
         """Adds to `body`, and returns whether it is complete."""
@@ -87,8 +76,7 @@ class Response:
         return self.is_complete
 
     def header(self, name: str) -> str:
-        found = re.search(f"\n{name}:([^\r]*)", self._head.decode("latin-1"), re.IGNORECASE)
-        return found[1].strip() if found else ""
+        return self._headers.get(name.lower().encode(), b"").decode("latin-1").strip()
 
     def json(self) -> dict[str, Any] | None:
         """`None` for anything but a JSON object, such as a proxy's error page."""
@@ -111,71 +99,30 @@ class Response:
             return f"status {self.status} ({printable(explanation)})"
         return f"status {self.status}: {advice}" if advice else f"status {self.status}"
 
-    def _decode_chunks(self, data: bytes) -> bytes:
-        parts = []
-        position = 0
-        while position < len(data):
-            if self._missing:
-                parts.append(data[position : position + self._missing])
-                position += len(parts[-1])
-                self._missing -= len(parts[-1])
-            elif not (start := _CHUNK_START.match(data, position)):
-                if data.find(b"\n", position + 2) >= 0:
-                    raise ValueError("a chunk of the response is malformed")
-                break
-            elif size := int(start[1], 16):
-                self._missing = size
-                position = start.end()
-            else:
-                _, end_of_trailers, surplus = data[position:].partition(b"\r\n\r\n")
-                self.is_complete = bool(end_of_trailers)
-                self.is_reusable &= not surplus
-                break
+    # The parser calls the following methods.
 
-        self._keep(data[position:])
-        return b"".join(parts)
+    def on_message_begin(self) -> None:
+        if self.is_complete:
+            raise ValueError("surplus bytes would pass for the response to the next token")
+        self._headers.clear()
 
-    def _keep(self, unparsed: bytes) -> None:
-        if len(unparsed) > _MAX_HEAD_BYTES:
-            raise ValueError("the headers of the response are longer than 64 KiB")
-        self._unparsed = unparsed
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self.status:
+            self._headers[name.lower()] = value
 
+    def on_headers_complete(self) -> None:
+        # A lower status belongs to an interim response.
+        if (status := self._parser.get_status_code()) >= 200:
+            self.status = status
 
-class _Head(NamedTuple):
-    #: 0 for an interim response.
-    status: int
-    length: int | None = 0
-    is_chunked: bool = False
-    is_reusable: bool = False
+    def on_body(self, body: bytes) -> None:
+        if self.status:
+            self._parts.append(body)
 
-
-# Within one second, the heads of a node differ only in the length.
-@lru_cache(maxsize=32)
-def _parse_head(head: bytes) -> _Head:
-    if not (line := _STATUS_LINE.match(head)):
-        raise NotHttp("the response is not HTTP")
-    status = int(line[2])
-
-    is_reusable = line[1] == b"1"
-    is_chunked = False
-    length = None
-    for name, value in _FRAMING_HEADER.findall(head.lower()):
-        if name == b"content-length" and value.rstrip().isdigit() and length in (None, int(value)):
-            length = int(value)
-        elif name == b"transfer-encoding" and value.rstrip() == b"chunked":
-            is_chunked = True
-        elif name != b"connection":
-            raise ValueError("the length of the response is invalid")
-        elif b"close" in value:
-            is_reusable = False
-
-    if status < 200:
-        return _Head(status=0)
-    if status in (204, 304):
-        return _Head(status, is_reusable=is_reusable)
-    if is_chunked:
-        return _Head(status, is_chunked=True, is_reusable=is_reusable and length is None)
-    return _Head(status, length, is_reusable=is_reusable and length is not None)
+    def on_message_complete(self) -> None:
+        if self.status:
+            self.is_complete = True
+            self.is_reusable = self._parser.should_keep_alive()
 
 
 def printable(text: object) -> str:

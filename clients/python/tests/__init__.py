@@ -1,4 +1,4 @@
-"""Lets `python -m unittest [FILE]` run the tests in a clone.
+"""Lets `python -m unittest tests` run the tests in a clone. A file can take the place of `tests`.
 
 The tests expect what `cargo xtask integration` gives them: an installed package, its libraries, and a working directory
 with their scripts and the test vectors.
@@ -10,8 +10,6 @@ import sys
 import tempfile
 from contextlib import ExitStack
 from pathlib import Path
-
-from authmesh._calls.reports import VERSION
 
 TESTS = Path(__file__).resolve().parent
 ROOT = TESTS.parents[2]
@@ -28,9 +26,12 @@ def _enter_project():
     project = Path(_resources.enter_context(tempfile.TemporaryDirectory()))
     for file in [*TESTS.glob("[!_]*"), ROOT / "clients/vectors.json"]:
         (project / file.name).symlink_to(file)
-    (project / "authmesh.egg-info").write_text(f"Name: authmesh\nVersion: {VERSION}\n")
     folders = [str(folder) for folder in (TESTS, TESTS.parent, project, libraries.for_python())]
     sys.path[:0] = folders
+    # The package needs one of the libraries.
+    from authmesh._calls.reports import VERSION
+
+    (project / "authmesh.egg-info").write_text(f"Name: authmesh\nVersion: {VERSION}\n")
     os.environ.update(PYTHONPATH=os.pathsep.join(folders), MANUAL=str(ROOT / "docs"))
     if "/" in (server := os.environ.get("AUTHMESH_BIN", "")):
         os.environ["AUTHMESH_BIN"] = os.path.abspath(server)

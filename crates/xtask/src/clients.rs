@@ -23,7 +23,7 @@ const PYTHON: Client = Client {
     folder: "clients/python",
     needs: &[("python3", "--version", [3, 9])],
     libraries: Some("python"),
-    command: &["python3", "-m", "unittest"],
+    command: &["python3", "-m", "unittest", "tests"],
 };
 
 const NODE: Client = Client {

@@ -4,13 +4,15 @@ import functools
 import os
 from pathlib import Path
 
+import httptools
+
 import conda
 
 PROGRAMS = ("valkey-server", "valkey-cli")
 # The repository under which the rig offers the program in $AUTHMESH_BIN, with any tag.
 # Only the tag `previous` has the program in $AUTHMESH_PREVIOUS_BIN.
 AUTHMESH_REPOSITORY = "registry.example.com/authmesh"
-# Python with the authmesh package in /app.
+# Python with the authmesh package and its dependency in /app.
 SERVICE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-python"
 # The program in $AUTHMESH_EXAMPLE_BIN, which is built from docs/examples/service.rs.
 EXAMPLE_REPOSITORY = f"{AUTHMESH_REPOSITORY}-example"
@@ -28,7 +30,7 @@ def find_files(image: str) -> dict[str, Path] | None:
     if repository == EXAMPLE_REPOSITORY:
         return {"/usr/local/bin/service": Path(os.environ["AUTHMESH_EXAMPLE_BIN"])}
     if repository == SERVICE_REPOSITORY:
-        return {"/app/authmesh": PYTHON_PACKAGE}
+        return {"/app/authmesh": PYTHON_PACKAGE, "/app/httptools": Path(httptools.__file__).parent}
     if repository.endswith("/valkey"):
         programs = {f"/usr/local/bin/{name}": conda.find(name).resolve() for name in PROGRAMS}
         # Programs from conda-forge look for their libraries in ../lib.

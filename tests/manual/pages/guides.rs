@@ -30,7 +30,7 @@ async fn one_node_signs_a_user_out() {
 /// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
 const PYTHON: &str = r#"
 export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem
-pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --target "$PYTHONPATH" "$2"; }
+pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --no-deps --target "$PYTHONPATH" "$2"; }
 uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]

@@ -100,6 +100,8 @@ impl Packages {
         run(npm.arg(node).current_dir(self.app()));
         let mut pip = command(tools::python());
         pip.args(["-m", "pip", "install", "--quiet", "--no-build-isolation", "--no-index"]);
+        // The tests' Python already has the dependencies.
+        pip.arg("--no-deps");
         run(pip.arg("--target").arg(self.site()).arg(python));
     }
 
