@@ -587,10 +587,9 @@ fn node_config(
             text += &format!("expect = {}\n", spec.nodes);
         }
     }
-    // `[marks]` is an alias of the section `[revocations]`.
     if spec.snapshot {
         text += &format!(
-            "\n[marks]\nsnapshot = \"{}\"\n",
+            "\n[revocations]\nsnapshot = \"{}\"\n",
             node_site.folder().join("marks").display()
         );
     }

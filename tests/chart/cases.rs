@@ -244,8 +244,7 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"workload": {"extraEnv": [{"name": "AUTHMESH_TLS_CERT_FILE", "value": "/a"}]}}),
             &["AUTHMESH_TLS_CERT_FILE", "set tls.existingSecret instead"],
         ),
-        // The chart sets the snapshot itself, under either name of the section.
-        (json!({"config": {"marks": {"snapshot": "/a"}}}), &["config", "marks"]),
+        // The chart sets the snapshot itself.
         (
             json!({"config": {"revocations": {"snapshot": "/a"}}}),
             &["config", "revocations"],
@@ -253,13 +252,6 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
         (
             json!({"workload": {"extraEnv": [{"name": "AUTHMESH_REVOCATIONS_SNAPSHOTS", "value": "/a"}]}}),
             &["extraEnv[0].name is not an authmesh variable"],
-        ),
-        (
-            json!({"workload": {"extraEnv": [
-                {"name": "AUTHMESH_MARKS_SNAPSHOT", "value": "/a"},
-                {"name": "AUTHMESH_REVOCATIONS_SNAPSHOT", "value": "/a"},
-            ]}}),
-            &["two names for the same setting", "remove AUTHMESH_MARKS_SNAPSHOT"],
         ),
     ];
     cases.into_iter().map(|(more, texts)| (with(more), texts)).collect()

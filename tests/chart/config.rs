@@ -239,14 +239,6 @@ fn values_appear_in_the_configuration() {
     }
 }
 
-/// Images that do not know `[revocations]` must accept the configuration too.
-#[test]
-fn snapshot_is_rendered_under_the_alias() {
-    let config = rendered().shapes["minimal"].config();
-    assert!(config.contains("\n[marks]\nsnapshot = "), "{config}");
-    assert!(!config.contains("[revocations]"), "{config}");
-}
-
 #[test]
 fn chart_schema_and_settings_match_the_program() {
     let rendered = rendered();

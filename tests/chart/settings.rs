@@ -319,12 +319,6 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
     add(true, json!({"tls": null, "config": {"tls": null}}));
     let ca_file = json!({"name": "AUTHMESH_CA_FILE", "value": "/run/secrets/idp/ca.crt"});
     add(true, json!({"workload": {"extraEnv": [ca_file]}}));
-    // Either name of the snapshot's variable works. An empty variable counts as not set.
-    let names = ["AUTHMESH_REVOCATIONS_SNAPSHOT", "AUTHMESH_MARKS_SNAPSHOT"];
-    for [name, other] in [names, [names[1], names[0]]] {
-        let variables = json!([{"name": name, "value": "/var/lib/authmesh/other"}, {"name": other, "value": ""}]);
-        add(true, json!({"workload": {"extraEnv": variables}}));
-    }
     all.extend(super::sections::CASES.iter().map(|case| (case.values.clone(), true)));
     all
 }

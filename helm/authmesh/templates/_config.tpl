@@ -102,8 +102,7 @@ routes = []
 {{- $_ := set $own "gossip" $gossip -}}
 {{- end -}}
 {{- if .Values.snapshot.enabled -}}
-{{- /* [marks] is the alias of [revocations] that every image accepts. */ -}}
-{{- $_ := set $own "marks" (dict "snapshot" "/var/lib/authmesh/marks") -}}
+{{- $_ := set $own "revocations" (dict "snapshot" "/var/lib/authmesh/marks") -}}
 {{- end -}}
 {{- toJson $own -}}
 {{- end -}}

@@ -125,20 +125,10 @@ is made from `authmesh config settings`.
 {{- end -}}
 {{- end -}}
 
-{{/* AUTHMESH_ variables override the configuration. A node does not start with an unknown variable, or with both names of one setting. */}}
+{{/* AUTHMESH_ variables override the configuration. A node does not start with an unknown variable. */}}
 {{- define "authmesh.checkVariables" -}}
 {{- $known := .program.other_variables -}}
-{{- $set := list -}}
-{{- range .variables -}}{{- if or .value .valueFrom -}}{{- $set = append $set .name -}}{{- end -}}{{- end -}}
-{{- range $rule := .program.settings -}}
-{{- $known = append $known $rule.variable -}}
-{{- with $rule.preferred -}}
-{{- $known = append $known .variable -}}
-{{- if and (has .variable $set) (has $rule.variable $set) -}}
-{{- fail (printf "workload.extraEnv sets both %s and %s, which are two names for the same setting: remove %s" .variable $rule.variable $rule.variable) -}}
-{{- end -}}
-{{- end -}}
-{{- end -}}
+{{- range .program.settings -}}{{- $known = append $known .variable -}}{{- end -}}
 {{- range $index, $variable := .variables -}}
 {{- $name := regexReplaceAll "^(AUTHMESH_(ISSUERS|ROUTES))_[0-9]+_" (default "" $variable.name) "${1}_0_" -}}
 {{- if and (hasPrefix "AUTHMESH_" $name) (not (has $name $known)) -}}

@@ -17,7 +17,7 @@ OWNED = {
     "cache_api.listen", "cache_api.token_file", "tls.cert_file", "tls.key_file",
     "redis.url", "redis.username", "redis.password_file", "redis.ca_file", "redis.client_cert_file", "redis.client_key_file",
     "redis.sentinel_primary", "redis.sentinel_username", "redis.sentinel_password_file",
-    "gossip.bind", "gossip.advertise", "gossip.seeds", "gossip.expect", "marks.snapshot",
+    "gossip.bind", "gossip.advertise", "gossip.seeds", "gossip.expect", "revocations.snapshot",
 }
 
 STRING = {"type": "string"}
@@ -256,7 +256,7 @@ def schema(program, chart):
 
 def settings(program):
     """Creates files/settings.json with the parts of the description that the templates need, one line per setting."""
-    wanted = ("type", "variable", "takes", "default", "min", "max", "max_bytes", "spaced", "checks", "preferred")
+    wanted = ("type", "variable", "takes", "default", "min", "max", "max_bytes", "spaced", "checks")
     lines = []
     for path, about in program["settings"].items():
         result = {key: about[key] for key in wanted if key in about}

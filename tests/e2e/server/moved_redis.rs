@@ -33,7 +33,10 @@ async fn a_node_waits_at_a_redis_without_its_cluster() {
 
     let other = RedisServer::start(&[]).await;
     let folder = tempfile::tempdir().unwrap();
-    let disk = format!("\n[marks]\nsnapshot = \"{}\"\n", folder.path().join("marks").display());
+    let disk = format!(
+        "\n[revocations]\nsnapshot = \"{}\"\n",
+        folder.path().join("marks").display()
+    );
     let mut new = later_node(&cluster, "new", &other, &disk).await;
     reports_the_cause(&new).await;
     is_not_ready(&new, &carol, &alice).await;
@@ -84,7 +87,10 @@ async fn a_node_with_a_snapshot_bootstraps_a_new_redis() {
     let alice = cluster.token("alice").await;
     let carol = cluster.token("carol").await;
     let folder = tempfile::tempdir().unwrap();
-    let disk = format!("\n[marks]\nsnapshot = \"{}\"\n", folder.path().join("marks").display());
+    let disk = format!(
+        "\n[revocations]\nsnapshot = \"{}\"\n",
+        folder.path().join("marks").display()
+    );
     let mut a = cluster.node("a").sections(&format!("{REFUND}{disk}")).start().await;
     coherent(&[&a], &carol).await;
     revoke(&a, "alice").await;

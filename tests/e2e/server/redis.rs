@@ -25,7 +25,7 @@ async fn snapshots_preserve_revocations_without_redis() {
     let cluster = Cluster::with_real_provider().await;
     let place = |name: &str| cluster.folder().join(format!("marks-{name}"));
     let start = async |name: &'static str| {
-        let more = format!("\n[marks]\nsnapshot = \"{}\"\n", place(name).display());
+        let more = format!("\n[revocations]\nsnapshot = \"{}\"\n", place(name).display());
         cluster.node(name).sections(&more).start().await
     };
     let mut nodes = [start("a").await, start("b").await, start("c").await];

@@ -86,7 +86,7 @@ async fn revocations_only_affect_their_scope() {
         authmesh.verify(&bob).await.expect(200, name);
         let mut revocation = scope(&alice, &forge::claims(&alice));
         revocation["why"] = "end-to-end test".into();
-        revocation["of_issuer"] = idp.issuer().into();
+        revocation["issuer"] = idp.issuer().into();
         authmesh.revoke(&revocation).await;
         authmesh.verify(&alice).await.expect(401, name);
         authmesh.verify(&bob).await.expect(200, name);

@@ -109,7 +109,7 @@ async fn commands_verify_the_certificate_unless_they_are_local() {
     let run = |code, arguments: &str| run_cli(folder, code, arguments);
     let server = node.address();
     let admin = node.admin_address();
-    let remote = format!("--url https://{admin} --token-file admin-token");
+    let remote = format!("--admin-url https://{admin} --token-file admin-token");
 
     for (command, failure, success) in [
         (format!("health --url https://{server}"), 1, "ready"),

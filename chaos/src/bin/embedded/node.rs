@@ -71,7 +71,7 @@ pub(crate) async fn start(settings: &Settings, clock: Arc<ShiftedClock>) -> Resu
             ..gossip::GossipConfig::default()
         });
     }
-    if let Some(path) = &settings.marks.snapshot {
+    if let Some(path) = &settings.revocations.snapshot {
         builder = builder.snapshot(path);
     }
     let mesh = match &settings.tokens {

@@ -22,7 +22,7 @@ pub(crate) struct Settings {
     pub(crate) gossip: Option<Gossip>,
     pub(crate) tokens: Option<TokenRecords>,
     #[serde(default)]
-    pub(crate) marks: Revocations,
+    pub(crate) revocations: Revocations,
 }
 
 #[derive(Debug, Deserialize)]

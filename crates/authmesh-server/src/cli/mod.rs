@@ -106,7 +106,7 @@ enum Tool {
     Token(token::TokenCommand),
     Revoke(Box<revoke::RevokeArgs>),
     /// List revocations, or find the revocations that apply to an ID or token
-    #[command(subcommand, visible_alias = "marks")]
+    #[command(subcommand)]
     Revocations(revocations::RevocationsCommand),
     /// List the members of the cluster, or remove a crashed member
     #[command(subcommand)]

@@ -9,7 +9,6 @@
 //! Rules for the whole module:
 //! - All problems are reported at once, at most [`Problems::MAX`] of them.
 //! - Environment variables override the file, and the file overrides defaults.
-//! - A section may have an alternative name, which the module `alias` translates.
 //! - Messages do not repeat values, which may be misplaced secrets. They name the location instead.
 
 // The layers, from the top, each with its modules. A module imports only from those after it. `cargo xtask lint` reads this list.
@@ -17,7 +16,7 @@
 //   load:     draft, build, resolve, order, file, env
 //   checks:   all, empty_vars, cache_api, certificates, claims, clients, routes, gossip, tokens, tls, redis, issuers, own_tokens, common
 //   settings: typed, operators, preset, catalog, table, fields
-//   engine:   declare, value_map, inputs, alias, schema, kind, value
+//   engine:   declare, value_map, inputs, schema, kind, value
 //   base:     secret, rules, source, problem, suggest
 
 /// Prints the configuration and describes its settings.
@@ -67,7 +66,6 @@ mod settings {
 
 /// Declares, parses and stores settings, without depending on the table.
 mod engine {
-    pub(crate) mod alias;
     pub(crate) mod declare;
     pub(crate) mod inputs;
     pub(crate) mod kind;

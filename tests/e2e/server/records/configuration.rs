@@ -47,7 +47,7 @@ async fn the_configuration_file_needs_no_option() {
 async fn a_snapshot_needs_no_other_setting() {
     let mut records = Records::start().await;
     let folder = records.folder.path().to_owned();
-    let snapshot = format!("[marks]\nsnapshot = \"{}/revocations\"\n", folder.display());
+    let snapshot = format!("[revocations]\nsnapshot = \"{}/revocations\"\n", folder.display());
     records.node.reconfigure(&snapshot).await;
     let token = records.session("ann", json!({})).await["access_token"].clone();
     let receipt = records.node.revoke(&json!({ "token": token })).await;

@@ -14,8 +14,6 @@ use crate::setup::{file, host, values};
 const KEY_RING_FILE: &str = "AUTHMESH_CLUSTER_KEY_RING_FILE";
 const REDIS_URL: &str = "AUTHMESH_REDIS_URL";
 const GOSSIP_EXPECT: &str = "AUTHMESH_GOSSIP_EXPECT";
-const SNAPSHOT: &str = "AUTHMESH_REVOCATIONS_SNAPSHOT";
-const SNAPSHOT_ALIAS: &str = "AUTHMESH_MARKS_SNAPSHOT";
 
 impl Variables {
     /// Applies every variable that is not an adapter's. The adapters must have read theirs before.
@@ -89,15 +87,7 @@ impl Variables {
     /// A variable takes precedence over the program's own path, and that over the state directory.
     fn snapshot(&mut self, own: Option<PathBuf>) -> Result<Option<PathBuf>, BuildError> {
         let check = |path: &Path| Snapshot::new(path).map(drop).map_err(|error| error.problem);
-        let path = self.file(SNAPSHOT, check)?;
-        let alias = self.file(SNAPSHOT_ALIAS, check)?;
-        if path.is_some() && alias.is_some() {
-            return Err(BuildError::new(
-                SNAPSHOT_ALIAS,
-                format!("is an alias of {SNAPSHOT}: set only one"),
-            ));
-        }
-        if let Some(path) = path.or(alias).or(own) {
+        if let Some(path) = self.file("AUTHMESH_REVOCATIONS_SNAPSHOT", check)?.or(own) {
             return Ok(Some(path));
         }
         let Some(folder) = host::state_dir(self.peek("STATE_DIRECTORY").map(OsStr::new)) else {

@@ -40,7 +40,7 @@ const MAX_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
 pub(crate) struct ClientArgs {
     /// Base URL of the node's admin API [env: AUTHMESH_ADMIN_URL] [default: the address in the state directory, in the
     /// file AUTHMESH_CONFIG or in AUTHMESH_ADMIN_LISTEN, otherwise http://127.0.0.1:8500]
-    #[arg(long, visible_alias = "url", value_name = "URL", conflicts_with_all = ["config", "state_dir"])]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["config", "state_dir"])]
     admin_url: Option<String>,
     /// Read the admin API's address and credential from this configuration file
     #[arg(long, value_name = "FILE")]

@@ -39,10 +39,5 @@ pub(crate) fn grouped_command() -> Command {
 
 fn describe_command(root: &Command, name: &str) -> Option<String> {
     let command = root.find_subcommand(name)?;
-    let aliases = command.get_visible_aliases().map(|alias| format!(" [alias: {alias}]"));
-    Some(format!(
-        "\n  {name:<15}{}{}",
-        command.get_about()?,
-        aliases.collect::<String>()
-    ))
+    Some(format!("\n  {name:<15}{}", command.get_about()?))
 }

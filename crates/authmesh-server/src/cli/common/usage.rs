@@ -91,9 +91,7 @@ fn is_value(command: &clap::Command, arg: &OsString) -> bool {
 /// The option that an argument such as `--name` or `--name=value` sets.
 fn find_option<'a>(command: &'a clap::Command, arg: &str) -> Option<&'a clap::Arg> {
     let name = arg.strip_prefix("--")?.split('=').next()?;
-    command.get_arguments().find(|option| {
-        option.get_long() == Some(name) || option.get_all_aliases().is_some_and(|aliases| aliases.contains(&name))
-    })
+    command.get_arguments().find(|option| option.get_long() == Some(name))
 }
 
 /// Removes arguments that might be tokens or credentials from `text`. The parser repeats unknown arguments, and

@@ -55,8 +55,6 @@ fn rows<'a>(options: impl Iterator<Item = &'a Arg>) -> String {
                 meaning.extend((!words.is_empty()).then(|| format!("{name}: {}", code(words))));
             }
         }
-        let aliases = option.get_visible_aliases().unwrap_or_default();
-        meaning.extend(aliases.iter().map(|alias| format!("Alias: `--{alias}`")));
         let name = option.to_string().replace('|', "\\|");
         writeln!(rows, "| `{name}` | {} |", cell(&meaning.join(". "))).unwrap();
     }
@@ -96,10 +94,6 @@ impl<'a> Sections<'a> {
             self.described.push((path.clone(), command));
         }
 
-        for alias in command.get_visible_aliases() {
-            let note = format!("`authmesh {alias}` is an alias of this command");
-            writeln!(self.text, "## `{path}`\n\n{about}. {note}.\n").unwrap();
-        }
         for subcommand in command.get_subcommands().filter(|one| one.get_name() != "help") {
             self.describe(subcommand, &format!("{path} "));
         }

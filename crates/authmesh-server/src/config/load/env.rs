@@ -12,7 +12,6 @@ use authmesh_core::text::unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::suggest;
-use crate::config::engine::alias;
 use crate::config::engine::inputs::Inputs;
 use crate::config::engine::kind::ValueKind;
 use crate::config::engine::schema::{self, RepeatedSection};
@@ -107,11 +106,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
             }
         };
 
-        // If the variable is an alias of the setting, messages use the alias too.
-        let is_alias = *name != setting.variable(index);
-        let path = alias::aliased_path(setting.path)
-            .filter(|_| is_alias)
-            .unwrap_or_else(|| setting.numbered(index));
+        let path = setting.numbered(index);
         if value.len() > MAX_VALUE_BYTES {
             let message = format!("is longer than {MAX_VALUE_BYTES} bytes");
             problems.push(location, path, message);
@@ -146,7 +141,7 @@ pub(crate) fn collect(env: &Environment, inputs: &mut Inputs, problems: &mut Dia
                 .entry(index)
                 .or_insert(location.clone());
         }
-        inputs.insert(path, setting.kind.read(text, location), problems);
+        inputs.values.insert(path, setting.kind.read(text, location));
     }
 
     for (repeated, indexes) in indexes {
@@ -190,9 +185,8 @@ fn match_variable(name: &str, value: &str) -> VariableMatch {
     if NON_SETTING_VARIABLES.contains(&name) {
         return VariableMatch::Ignored;
     }
-    // Resolves an alias to the variable's main name. `None` selects the settings outside of repeated sections.
-    let preferred = alias::preferred_variable(name);
-    if let Some(setting) = catalog::settings_in(None).find(|setting| setting.variable(0) == preferred) {
+    // `None` selects the settings outside of repeated sections.
+    if let Some(setting) = catalog::settings_in(None).find(|setting| setting.variable(0) == name) {
         return VariableMatch::Setting(setting, 0);
     }
     if is_kubernetes_service_variable(name, value) {
@@ -291,7 +285,6 @@ fn count_omitted_words(words: &[String], setting: &schema::Setting) -> Option<us
 }
 
 fn unknown_variable_message(name: &str) -> String {
-    let name = &*alias::preferred_variable(name);
     // Keep the section's index in the suggestion.
     let index = split_indexed(name)
         .and_then(|(_, number, _)| number.parse().ok())

@@ -101,7 +101,7 @@ impl TomlWalker<'_> {
                     self.problems.push(location, indexed_child, message);
                 } else {
                     let input = self.read_value(value);
-                    self.inputs.insert(indexed_child, input, self.problems);
+                    self.inputs.values.insert(indexed_child, input);
                 }
             } else if is_plain && let Some(repeated) = catalog::repeated_section(&child) {
                 self.collect_repeated(value, location, repeated);

@@ -163,9 +163,8 @@ impl Resolver<'_> {
                 .push(location.clone(), path.as_str(), format!("is {state}: {reason}"));
             None
         } else if let Some(input) = input {
-            let written_path = self.inputs.written_path(&path);
-            let value = self.kind_of(setting, index).check(written_path, input, self.problems);
-            value.and_then(|value| self.resolve_file(written_path, setting.kind, value, &location))
+            let value = self.kind_of(setting, index).check(&path, input, self.problems);
+            value.and_then(|value| self.resolve_file(&path, setting.kind, value, &location))
         } else if let Some(text) = &preset_value {
             let input = setting.kind.read(text, location.clone());
             setting.kind.check(&path, &input, self.problems)

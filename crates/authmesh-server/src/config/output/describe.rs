@@ -5,9 +5,8 @@ use serde_json::{Map, Value, json};
 
 use super::shape;
 use crate::config::base::rules::{self, ValidationResult};
-use crate::config::engine::alias;
 use crate::config::engine::kind::{BLIND_SERVE_LIMITS, ValueKind};
-use crate::config::engine::schema::{self, Fallback, Setting};
+use crate::config::engine::schema::{Fallback, Setting};
 use crate::config::load::env::NON_SETTING_VARIABLES;
 use crate::config::load::order::ORDER;
 use crate::config::settings::catalog::{REPEATED_SECTIONS, SETTINGS};
@@ -15,7 +14,10 @@ use crate::config::settings::catalog::{REPEATED_SECTIONS, SETTINGS};
 /// What `authmesh config settings` prints.
 #[must_use]
 pub fn settings_as_json() -> String {
-    let settings: Map<String, Value> = SETTINGS.iter().map(key_and_description).collect();
+    let settings: Map<String, Value> = SETTINGS
+        .iter()
+        .map(|setting| (setting.path.to_owned(), describe(setting)))
+        .collect();
     // Sections such as `issuers`, with how often each may appear.
     let repeated_sections: Map<String, Value> = REPEATED_SECTIONS
         .iter()
@@ -58,18 +60,6 @@ fn describe_preset(preset: &Preset) -> Value {
         })
         .collect();
     json!({"url": preset.issuer_template(), "parameters": parameters})
-}
-
-/// The JSON key and description of a setting. A setting with an alias is listed under the alias, because other tools
-/// rely on that older key. The field `preferred` then has its preferred path and environment variable.
-fn key_and_description(setting: &Setting) -> (String, Value) {
-    let mut description = describe(setting);
-    let Some(path) = alias::aliased_path(setting.path) else {
-        return (setting.path.to_owned(), description);
-    };
-    description["variable"] = schema::variable(&path).into();
-    description["preferred"] = json!({"setting": setting.path, "variable": setting.variable(0)});
-    (path, description)
 }
 
 fn describe(setting: &Setting) -> Value {

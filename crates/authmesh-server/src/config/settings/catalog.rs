@@ -9,7 +9,6 @@ use super::table::{
     IssuerOwn, IssuerSignOut, IssuerUpstream, Log, Logout, PRESET, Possession, Redis, Revocations, Route, Server,
     Telemetry, Tls, Tokens,
 };
-use crate::config::engine::alias;
 use crate::config::engine::declare::HasSection;
 use crate::config::engine::schema::{RepeatedSection, Section, Setting};
 
@@ -40,7 +39,7 @@ pub(crate) static SECTIONS: &[Section] = &[
     Logout::SECTION,
     Redis::SECTION,
     Gossip::SECTION,
-    Revocations::SECTION, // `[revocations]`
+    Revocations::SECTION,
     Cache::SECTION,
     CacheApi::SECTION,
     Tokens::SECTION,
@@ -71,9 +70,8 @@ pub(crate) static SETTINGS: LazyLock<Vec<Setting>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The setting with this path, such as `redis.url` or `issuers[].url`. The path may use an alias of its section.
+/// The setting with this path, such as `redis.url` or `issuers[].url`.
 pub(crate) fn setting(path: &str) -> Option<&'static Setting> {
-    let path = alias::preferred_path(path);
     SETTINGS.iter().find(|setting| setting.path == path)
 }
 
@@ -90,7 +88,6 @@ pub(crate) fn repeated_section(name: &str) -> Option<&'static RepeatedSection> {
 
 /// Whether there are settings below this path.
 pub(crate) fn is_section(path: &str) -> bool {
-    let path = &*alias::preferred_path(path);
     SETTINGS
         .iter()
         .filter_map(|setting| setting.path.strip_prefix(path))
@@ -99,7 +96,6 @@ pub(crate) fn is_section(path: &str) -> bool {
 
 /// The names allowed directly in a section (`""` is the top level), in the order of the file.
 pub(crate) fn names_in(section: &str) -> Vec<&'static str> {
-    let section = &*alias::preferred_path(section);
     let mut names: Vec<&'static str> = Vec::new();
     for setting in SETTINGS.iter() {
         let path = setting.path;

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::super::settings_as_json;
 use super::*;
 use crate::config::base::rules::ValidationResult;
-use crate::config::engine::alias;
 use crate::config::engine::kind::ValueKind;
 use crate::config::engine::schema::Setting;
 use crate::config::settings::catalog::SETTINGS;
@@ -43,8 +42,7 @@ fn all_constraints() -> Vec<StringConstraints> {
     });
     texts
         .map(|(setting, rule)| {
-            let key = alias::aliased_path(setting.path);
-            let about = &all["settings"][key.as_deref().unwrap_or(setting.path)];
+            let about = &all["settings"][setting.path];
             let checks = about["checks"].as_array().unwrap_or_else(|| {
                 panic!(
                     "config/output/shape.rs has no patterns for {}: add them there",

@@ -1,7 +1,6 @@
 //! Tests of the whole configuration. Tests of single rules are in their modules.
 
 mod abuse;
-mod aliases;
 mod defaults;
 mod described;
 mod embedded;

@@ -46,13 +46,11 @@ macro_rules! target_request {
             #[schemars(length(equal = 43))]
             thumbprint: Option<String>,
             /// One token, given in full.
-            #[serde(alias = "value")]
             token: Option<String>,
             /// All tokens of the issuer.
             #[serde(default)]
             whole_issuer: bool,
             /// The issuer's URL. Required if several issuers are configured.
-            #[serde(alias = "of_issuer")]
             issuer: Option<String>,
             /// Matches IDs exactly as given. By default, an ID also matches in its percent-decoded form and without
             /// surrounding characters such as spaces and quotes.

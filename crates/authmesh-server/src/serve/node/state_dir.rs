@@ -332,7 +332,10 @@ mod tests {
         RingFile::generate().unwrap().create(&ring).unwrap();
         let own = folder.path().join("marks");
         for (more, snapshot) in [
-            (("MARKS_SNAPSHOT", "/elsewhere/marks"), Path::new("/elsewhere/marks")),
+            (
+                ("REVOCATIONS_SNAPSHOT", "/elsewhere/marks"),
+                Path::new("/elsewhere/marks"),
+            ),
             (("REDIS_URL", "redis://127.0.0.1:6379"), own.as_path()),
             (("LOG_LEVEL", "info"), own.as_path()),
         ] {

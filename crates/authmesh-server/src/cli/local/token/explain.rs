@@ -34,7 +34,7 @@ Exit codes:
 Examples:
   authmesh token explain < token.txt
   authmesh token explain --method DELETE --path /orders/7 < token.txt
-  authmesh token explain --url https://authmesh-0.prod.example:8500 < token.txt
+  authmesh token explain --admin-url https://authmesh-0.prod.example:8500 < token.txt
   authmesh token explain --jwks keys.json --audience orders-api < token.txt";
 
 const MAX_LISTED_ISSUERS: usize = 10;

@@ -207,14 +207,12 @@ fn unreachable_nodes_are_no_verdicts() {
 #[test]
 fn url_option_overrides_the_variable() {
     let stub = Stub::start(&[("/mesh/v1/explain", 200, json!({ "decision": "accepted" }).to_string())]);
-    for option in ["--admin-url", "--url"] {
-        let url = format!("{}/mesh", stub.url);
-        let output = authmesh(&["token", "explain", option, &url])
-            .stdin("a.b.c")
-            .at("http://127.0.0.1:1")
-            .run();
-        output.assert_exit(Exit::Success);
-    }
+    let url = format!("{}/mesh", stub.url);
+    let output = authmesh(&["token", "explain", "--admin-url", &url])
+        .stdin("a.b.c")
+        .at("http://127.0.0.1:1")
+        .run();
+    output.assert_exit(Exit::Success);
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn every_shell_gets_completions() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let output = authmesh(&["completions", shell]).run();
         assert_eq!(output.exit, Exit::Success, "{shell}");
-        for word in ["revoke", "except-session", "keyring", "revocations", "marks"] {
+        for word in ["revoke", "except-session", "keyring", "revocations"] {
             assert!(output.stdout.contains(word), "{shell}: {word}");
         }
     }

@@ -135,7 +135,10 @@ fn failed_requests_give_exit_code_2() {
         (200, "{}".to_owned()),
     ] {
         let stub = Stub::start(&[(LIST, status, body.clone()), (EXPLAIN, status, body)]);
-        for args in [&["revocations", "list"][..], &["marks", "explain", "--subject", "a"]] {
+        for args in [
+            &["revocations", "list"][..],
+            &["revocations", "explain", "--subject", "a"],
+        ] {
             let output = stub.run(args);
             assert_eq!(
                 (output.exit, output.stdout.as_str()),
@@ -144,28 +147,4 @@ fn failed_requests_give_exit_code_2() {
             );
         }
     }
-}
-
-#[test]
-fn marks_is_an_alias() {
-    let found = page(&[revocation(1)], None);
-    let stub = Stub::start(&[(LIST, 200, found.clone()), (EXPLAIN, 200, found)]);
-    for (args, exit) in [
-        (&["list"][..], Exit::Success),
-        (&["list", "--json"], Exit::Success),
-        (&["explain", "--subject", "alice"], Exit::Success),
-        (&["explain", "--subject", "alice", "--json"], Exit::Success),
-        (&["list", "--help"], Exit::Success),
-        (&["explain"], Exit::Error),
-    ] {
-        let [command, alias] = ["revocations", "marks"].map(|name| stub.run(&[&[name], args].concat()));
-        assert_eq!(command.exit, exit, "{command:?}");
-        alias.assert_output(exit, &command.stdout);
-        assert_eq!(alias.stderr, command.stderr, "{args:?}");
-    }
-    let help = authmesh(&["--help"]).run().stdout;
-    let mentions: Vec<&str> = help.lines().filter(|line| line.contains("marks")).collect();
-    assert_eq!(mentions.len(), 1, "{help}");
-    assert!(mentions[0].starts_with("  revocations "), "{help}");
-    assert!(mentions[0].contains("[alias"), "{help}");
 }

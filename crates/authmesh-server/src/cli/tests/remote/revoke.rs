@@ -112,7 +112,10 @@ fn an_id_can_start_with_a_hyphen_but_an_option_is_no_id() {
                 "{output:?}"
             );
         }
-        for args in [&["marks", "explain", "--session"][..], &["tokens", "list", "--owner"]] {
+        for args in [
+            &["revocations", "explain", "--session"][..],
+            &["tokens", "list", "--owner"],
+        ] {
             let stub = Stub::start(&[]);
             stub.run(&[args, &[id]].concat());
             let request = stub.only();

@@ -311,8 +311,7 @@ settings! {
 }
 
 settings! {
-    /// Storage of revocations on disk. `[marks]` is an alias for this section, and AUTHMESH_MARKS_SNAPSHOT is an alias
-    /// for its variable.
+    /// Storage of revocations on disk.
     pub struct Revocations in "revocations" {
         /// File in which this node stores a snapshot of all revocations, encrypted with the key ring. The node restores
         /// the snapshot when it starts, so revocations survive even if Redis was emptied while no node was running.

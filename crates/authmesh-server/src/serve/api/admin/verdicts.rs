@@ -22,9 +22,7 @@ use crate::serve::api::revocation_request::parse_token;
 #[serde(deny_unknown_fields)]
 #[schemars(inline)]
 pub(super) struct TokenRequest {
-    /// Also accepted as `value`, which is the field's name in the response that creates a token.
-    #[serde(alias = "value")]
-    #[schemars(description = "The token.")]
+    /// The token.
     token: String,
 }
 
@@ -36,7 +34,6 @@ pub(super) struct TokenRequest {
 #[schemars(inline)]
 pub(super) struct ExplainRequest {
     /// The token.
-    #[serde(alias = "value")]
     token: String,
     /// The path of a request. With this field, the node also applies the routes for that request.
     path: Option<String>,

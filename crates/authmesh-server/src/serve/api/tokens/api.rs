@@ -301,7 +301,6 @@ async fn consume(
     TokenTable(tokens): TokenTable,
     JsonBody(body): JsonBody<ConsumeRequest>,
 ) -> AuditedResult<Consumption> {
-    let body = body.resolve_alias()?;
     let consumed = match (body.token, body.owner, body.code) {
         (Some(token), None, None) => tokens.consume_and_confirm(&body.purpose, &token).await?,
         (None, Some(owner), Some(code)) => tokens.consume_code_and_confirm(&body.purpose, &owner, &code).await?,

@@ -186,8 +186,6 @@ impl CreateRequest {
 #[schemars(inline)]
 pub(super) struct RefreshTokenRequest {
     /// The refresh token.
-    // The response that creates the token calls this field `value`.
-    #[serde(alias = "value")]
     pub(super) token: String,
     /// Changes the `audience`, `lifetime_seconds` and `claims` of the session's access tokens, from this refresh on.
     /// Values that you omit stay as they are. To remove all claims, send an empty object as `claims`.
@@ -203,8 +201,6 @@ pub(super) struct ConsumeRequest {
     pub(super) token: Option<String>,
     pub(super) owner: Option<String>,
     pub(super) code: Option<String>,
-    /// An alias of `token` or `code`. The response that creates them calls this field `value`.
-    value: Option<String>,
 }
 
 /// A link's token, or a refresh token.
@@ -216,7 +212,6 @@ pub(super) struct PeekRequest {
     #[schemars(pattern(PURPOSE_PATTERN))]
     pub(super) purpose: Option<String>,
     /// The token from the link, or the refresh token.
-    #[serde(alias = "value")]
     #[schemars(with = "String")]
     pub(super) token: Option<String>,
     // These two are read only to explain that codes cannot be checked.
@@ -262,25 +257,6 @@ struct CodeFields {
     owner: String,
     /// The code that the user entered.
     code: String,
-}
-
-impl ConsumeRequest {
-    /// Moves `value` to `code` if there is an owner, and otherwise to `token`.
-    pub(super) fn resolve_alias(mut self) -> Result<Self, Problem> {
-        let Some(value) = self.value.take() else {
-            return Ok(self);
-        };
-        let field = match self.owner {
-            Some(_) => &mut self.code,
-            None => &mut self.token,
-        };
-        match field.replace(value) {
-            None => Ok(self),
-            Some(_) => Err(bad_value(
-                "`value` is an alias of `token` and `code`: send only one of these fields",
-            )),
-        }
-    }
 }
 
 #[derive(Deserialize, JsonSchema)]

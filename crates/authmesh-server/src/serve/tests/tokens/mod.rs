@@ -168,36 +168,6 @@ async fn only_operators_grant_token_scopes() {
 }
 
 /// What a response calls `value` can be sent back under this name.
-#[tokio::test]
-async fn values_are_accepted_by_the_name_in_the_response() {
-    let apis = Fixture::open().await;
-    let key = apis.key(&["tokens:issue"]).await;
-    let call = async |path: &str, body: Value| apis.call(&key, "POST", path, &body).await;
-    let (_, link) = call(
-        "/v1/tokens",
-        json!({ "kind": "link", "purpose": "reset", "owner": "ann" }),
-    )
-    .await;
-    let used = json!({ "purpose": "reset", "value": link["value"] });
-    assert_eq!(call("/v1/tokens/peek", used.clone()).await.0, 200);
-    assert_eq!(call("/v1/tokens/consume", used).await.0, 200);
-    let (_, code) = call(
-        "/v1/tokens",
-        json!({ "kind": "code", "purpose": "login", "owner": "ann" }),
-    )
-    .await;
-    let mut typed = json!({ "purpose": "login", "owner": "ann", "value": code["value"] });
-    assert_eq!(call("/v1/tokens/consume", typed.clone()).await.0, 200);
-    typed["code"] = "123456".into();
-    assert_eq!(call("/v1/tokens/consume", typed).await.0, 400, "which of the two?");
-    let (_, session) = call("/v1/tokens", json!({ "kind": "session", "owner": "ann" })).await;
-    let (status, next) = call("/v1/tokens/refresh", json!({ "value": session["value"] })).await;
-    assert_eq!(status, 200, "{next}");
-    let revoked = json!({ "value": next["value"] }).to_string();
-    assert_eq!(send(&apis.operators, "POST", "/v1/revocations", revoked).await.0, 200);
-    apis.mesh.shutdown().await;
-}
-
 /// `+` is a space in a query, but few people know that when they type an address.
 #[tokio::test]
 async fn owners_with_a_plus_sign_need_no_encoding() {
