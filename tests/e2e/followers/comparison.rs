@@ -98,10 +98,12 @@ async fn packages_and_node_agree_about_random_revocations() {
             Ok::<_, UpstreamError>(known.unwrap().source())
         };
         let named = fixed.rules().named_claim("client", "/cid").also_subject("/oid");
-        builder
-            .issuer(fixed.url(), fixed.source(), named)
-            .issuer_template(PATTERN, source, TestIssuer::eager_keys(), fixed.rules())
-            .claim_revocations(true)
+        builder.issuer(fixed.url(), fixed.source(), named).issuer_template(
+            PATTERN,
+            source,
+            TestIssuer::eager_keys(),
+            fixed.rules(),
+        )
     });
     let mesh = mesh.start().await;
     let node = &mesh[0];

@@ -27,10 +27,7 @@ async fn sites(testbed: &Testbed) -> [Site; 3] {
     let sites = [
         testbed.site("a").await,
         testbed.site("b").await,
-        // It may not make such revocations, but obeys them.
-        testbed
-            .site_with("c", |builder, _| builder.claim_revocations(false))
-            .await,
+        testbed.site("c").await,
     ];
     Testbed::settled(&sites).await;
     sites
@@ -147,11 +144,7 @@ async fn extended_revocations_are_restored_from_disk_with_their_claims() {
     let folder = tempfile::tempdir().unwrap();
     let testbed = Testbed::new();
     let tokens = tokens(&testbed);
-    let keeping = || {
-        builder("a", &testbed.issuer)
-            .claim_revocations(true)
-            .snapshot(folder.path().join("marks"))
-    };
+    let keeping = || builder("a", &testbed.issuer).snapshot(folder.path().join("marks"));
     let a = join(keeping(), &testbed.cluster).await;
     let issuer = testbed.issuer.url();
     a.revoke(Claim::new(issuer, "/groups", "admin")).await.unwrap();
@@ -217,7 +210,7 @@ async fn equal_combinations_merge_whichever_value_comes_first() {
 #[tokio::test(start_paused = true)]
 async fn senseless_combinations_are_refused() {
     let testbed = Testbed::new();
-    let [a, _, c] = sites(&testbed).await;
+    let [a, ..] = sites(&testbed).await;
     let issuer = testbed.issuer.url();
     let alice = || Subject::new(issuer, "alice");
     let shop = || Client::new(issuer, "shop");
@@ -249,8 +242,6 @@ async fn senseless_combinations_are_refused() {
         "each costs every token time"
     );
     a.mesh.revoke(Claim::new(issuer, "/claim-0", "y")).await.unwrap();
-    let off = c.mesh.revoke(alice().only(shop())).await;
-    assert_eq!(off.unwrap_err(), RevokeError::ClaimRevocationsOff);
     assert_eq!(a.mesh.stats().revocations(), 33, "nothing else was revoked");
 }
 

@@ -131,7 +131,7 @@ async fn a_user_within_sub_is_signed_out() {
     let rules = Rules::for_audiences(["orders-api"]).named_claim("subject", "/sub/id");
     let tokens = own_tokens(OwnTokens::secret(SECRET));
     let builder = builder().own_tokens(NAME, tokens, rules.claim_rule("/token_type=access"));
-    let mesh = builder.claim_revocations(true).start().await.unwrap();
+    let mesh = builder.start().await.unwrap();
     let token = token(json!({"sub": {"id": 41, "org": "acme"}}));
     let error = mesh.revoke(Claim::new(NAME, "/sub/org", "acme")).await.unwrap_err();
     assert!(error.to_string().contains("within sub"), "{error}");

@@ -133,7 +133,7 @@ async fn a_logout_token_without_sub_is_named_as_the_cause() {
 
 /// Starts a node with a key ring, and these further settings of the section `server`.
 async fn start_with_ring(cluster: &Cluster<&MockProvider, NoRedis>, server: &str, more: &str) -> Authmesh {
-    let node = cluster.node("a").cluster("claim_revocations = true\n");
+    let node = cluster.node("a");
     node.server(server).sections(more).start().await
 }
 

@@ -303,10 +303,6 @@ pub enum RevokeError {
     /// The node is shutting down.
     #[error("the node is shutting down")]
     ShutDown,
-    /// [`Builder::claim_revocations`](crate::Builder::claim_revocations) is off, which forbids revocations by a claim
-    /// or by a combination of two values, such as a user and a client.
-    #[error("revocations by a claim or by two values are disabled on this node: enable cluster.claim_revocations")]
-    ClaimRevocationsOff,
 }
 
 impl RevokeError {
@@ -322,7 +318,6 @@ impl RevokeError {
             Self::Busy => "busy",
             Self::AbsurdTime { .. } => "absurd_time",
             Self::ShutDown => "shut_down",
-            Self::ClaimRevocationsOff => "claim_revocations_off",
         }
     }
 }

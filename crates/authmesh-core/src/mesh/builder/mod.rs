@@ -104,7 +104,6 @@ struct VerifierSettings {
 
 /// The settings for what [`AuthMesh`] adds to a running node.
 struct MeshSettings {
-    claim_revocations: bool,
     files: WatchedFiles,
     logouts: BTreeMap<String, LogoutRules>,
     sign_outs: BTreeMap<String, Arc<dyn SignOutProvider>>,
@@ -153,7 +152,6 @@ impl Builder {
                 proof_memory: ProofMemory::default(),
             },
             mesh: MeshSettings {
-                claim_revocations: true,
                 files: WatchedFiles::default(),
                 logouts: BTreeMap::new(),
                 sign_outs: BTreeMap::new(),
@@ -210,18 +208,6 @@ impl Builder {
     /// restarted. Default: `false`.
     pub fn unique_names(mut self, unique: bool) -> Self {
         self.node.unique_names = unique;
-        self
-    }
-
-    /// Whether this node may revoke by a [`Claim`](crate::Claim), or by two targets such as a subject and a client
-    /// ([`Target::only`](crate::Target::only)). Default: yes, as soon as every member has announced that it supports
-    /// such revocations.
-    ///
-    /// Disable this while you may have to roll back to a version without revocations by claim. Nodes of such a version
-    /// are not ready until the last such revocation has expired. This setting does not affect which revocations a node
-    /// enforces.
-    pub fn claim_revocations(mut self, allowed: bool) -> Self {
-        self.mesh.claim_revocations = allowed;
         self
     }
 

@@ -297,7 +297,7 @@ impl MeshSettings {
             register(&state, &observer);
         }
 
-        let revoker = Arc::new(Revoker::new(verifier, max_token_lifetime, self.claim_revocations));
+        let revoker = Arc::new(Revoker::new(verifier, max_token_lifetime));
         let mut without_provider = state.issuer_urls();
         without_provider.retain(|issuer| !self.sign_outs.contains_key(issuer));
         let sign_outs = SignOuts::new(Arc::clone(&revoker), ProviderComparison::start(node, without_provider));

@@ -68,9 +68,6 @@ impl Variables {
         if let Some(unique) = self.flag("AUTHMESH_CLUSTER_UNIQUE_NAMES")? {
             builder = builder.unique_names(unique);
         }
-        if let Some(allowed) = self.flag("AUTHMESH_CLUSTER_CLAIM_REVOCATIONS")? {
-            builder = builder.claim_revocations(allowed);
-        }
         let when_blind = self.parse("AUTHMESH_CLUSTER_WHEN_BLIND", |value: &str| {
             values::parse_when_blind(&value.to_ascii_lowercase())
         })?;

@@ -138,8 +138,6 @@ impl From<Claim> for Target {
 impl Target {
     /// Revokes only tokens that also match another target of the same issuer: "sign this user out of this app". Each
     /// target must be a [`Session`], [`Subject`], [`Claim`] or [`Client`].
-    ///
-    /// Such revocations need [`Builder::claim_revocations`](crate::Builder::claim_revocations).
     #[must_use]
     pub fn only(self, other: impl Into<Self>) -> Self {
         Self(TargetKind::Both(Box::new((self, other.into()))))

@@ -70,8 +70,6 @@ pub(crate) struct Revoker {
     pub(crate) verifier: ArcSwap<Verifier>,
     /// The longest token lifetime that any policy may accept. Revocations are kept for this long.
     pub(crate) max_token_lifetime: Duration,
-    /// Whether revocations by claim are enabled ([`Builder::claim_revocations`](crate::Builder::claim_revocations)).
-    allows_claim_revocations: bool,
     pub(crate) reminders: Reminders,
     /// Counts each subject's revoked tokens. Too many are collapsed into one revocation of the whole subject.
     subjects: SubjectCounts,
@@ -83,13 +81,12 @@ pub(crate) struct Revoker {
 }
 
 impl Revoker {
-    pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration, allows_claim_revocations: bool) -> Self {
+    pub(crate) fn new(verifier: Verifier, max_token_lifetime: Duration) -> Self {
         Self {
             reminders: Reminders::new(&verifier.shared.node.codec.namer),
             shared: Arc::clone(&verifier.shared),
             verifier: ArcSwap::from_pointee(verifier),
             max_token_lifetime,
-            allows_claim_revocations,
             subjects: SubjectCounts::default(),
             unverified: UnverifiedRevocations::default(),
             pace: tokio::sync::Mutex::default(),

@@ -198,16 +198,13 @@ impl RevocationRequest {
             }
         };
 
-        // Only a revocation by a custom claim or by two IDs needs these extra fields, and both must be enabled.
+        // Only a revocation by a custom claim or by two IDs needs these extra fields.
         let extension = (scope.only.is_some() || !scope.claims.is_empty()).then(|| {
             Arc::new(Extension {
                 claims: scope.claims,
                 condition: scope.only.map(|(kind, _)| kind),
             })
         });
-        if extension.is_some() && !revoker.allows_claim_revocations {
-            return Err(RevokeError::ClaimRevocationsOff);
-        }
 
         let node = revoker.node();
         let mut known = revoker.known_times(&scope.issuer).ok_or(RevokeError::UnknownIssuer)?;

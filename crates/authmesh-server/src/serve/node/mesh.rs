@@ -36,7 +36,6 @@ pub(crate) fn builder(
         .cluster(&config.cluster.name)
         .unique_names(config.cluster.unique_names)
         .existing_cluster(config.cluster.existing == Some(true))
-        .claim_revocations(config.cluster.claim_revocations)
         .address(address.to_string())
         .verdict_bytes(config.cache.verdict_bytes)
         .entry_bytes(config.cache.entry_bytes)

@@ -68,7 +68,6 @@ impl TestServer {
             .key_ring(KeyRing::new([1; 32], [[2; 32]]).unwrap())
             .issuer(ISSUER, Arc::new(FixedKeys::new(jwks)), rules)
             .name("n1")
-            .claim_revocations(true)
             .policy(Policy {
                 max_token_bytes: config.cache.max_token_bytes,
                 ..Policy::default()

@@ -34,10 +34,6 @@ settings! {
         /// restarts at a new address replaces its previous instance, and the other nodes stop waiting for that
         /// instance.
         pub unique_names: bool = Fixed("false"), ValueKind::Bool;
-        /// Allows revoking by any claim, and by two targets together, such as a subject and a client. Every node in
-        /// the cluster must support these revocations. Set this to false if you may need to roll back to a version that
-        /// does not support them: nodes of such a version stay unready while one of these revocations is in effect.
-        pub claim_revocations: bool = Fixed("true"), ValueKind::Bool;
         /// Whether this cluster is already in operation. If true, a starting node stays unready and returns 503 until
         /// Redis or another node supplies the revocations, even during an outage. However, a node with
         /// revocations in its snapshot on disk does not wait if Redis is empty or not configured. If not set, a node

@@ -305,10 +305,9 @@ const TARGET_PROBLEMS: [ProblemKind; 6] = [
     CANNOT_VERIFY,
 ];
 /// Errors in making a revocation.
-const REVOKE_PROBLEMS: [ProblemKind; 7] = [
+const REVOKE_PROBLEMS: [ProblemKind; 6] = [
     CUTOFF_IN_FUTURE,
     CONFIRMATION_REQUIRED,
-    CLAIM_REVOCATIONS_OFF,
     REVOCATIONS_FULL,
     BUSY,
     SHUTTING_DOWN,

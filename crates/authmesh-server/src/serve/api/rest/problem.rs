@@ -87,8 +87,6 @@ kinds! {
     CANNOT_VERIFY: "could-not-ask", SERVICE_UNAVAILABLE,
         "The node cannot verify a token or return signing keys at the moment, for example because the provider is \
          unavailable.";
-    CLAIM_REVOCATIONS_OFF: "claim-revocations-off", UNPROCESSABLE_ENTITY,
-        "Revocations by a claim or by a combination of two targets are disabled by `cluster.claim_revocations`.";
     REVOCATIONS_FULL: "marks-full", INSUFFICIENT_STORAGE,
         "The revocation table is full. Existing revocations are never evicted to make room for new ones.";
     BUSY: "busy", SERVICE_UNAVAILABLE,
@@ -222,7 +220,6 @@ impl From<RevokeError> for Problem {
             RevokeError::Busy => BUSY,
             RevokeError::AbsurdTime { .. } => CUTOFF_IN_FUTURE,
             RevokeError::ShutDown => SHUTTING_DOWN,
-            RevokeError::ClaimRevocationsOff => CLAIM_REVOCATIONS_OFF,
             _ => INTERNAL,
         };
         Self::new(kind, error.to_string())
