@@ -71,8 +71,7 @@ pub struct Stats {
     pub(crate) max_revocations: usize,
     /// Number of cache tags and namespaces that were invalidated within about a day. They do not count as revocations.
     pub invalidated_tags: usize,
-    /// When the last revocation by a claim or by two values expires. Until then, nodes whose version does not support
-    /// such revocations cannot become ready. `None` if there is no such revocation.
+    /// When the last revocation by a claim or by two values expires. `None` if there is none.
     pub claim_revocations_until: Option<Unix>,
     /// Number of revocations and cache invalidations that are waiting to be committed.
     pub outbox: usize,

@@ -120,8 +120,7 @@ struct ChangeResponse {
 
 #[derive(Deserialize)]
 struct LimitResponse {
-    /// Missing if the node is too old to limit its followers.
-    followers: Option<ChangeResponse>,
+    followers: ChangeResponse,
 }
 
 #[derive(Deserialize)]
@@ -195,12 +194,10 @@ fn limit(age: Duration, duration_args: &DurationArgs, client: &ClientArgs, io: &
     let duration = format_duration(for_seconds);
     let effect = describe_limit("this node", age);
     writeln!(io.stdout, "for the next {duration}, {effect}")?;
-    if let Some(change) = followers {
-        let reach = match change.state.as_str() {
-            "committed" => "this also applies to the followers of all nodes",
-            _ => "the followers of other nodes get the limit when Redis or the network recovers",
-        };
-        writeln!(io.stdout, "{reach}")?;
-    }
+    let reach = match followers.state.as_str() {
+        "committed" => "this also applies to the followers of all nodes",
+        _ => "the followers of other nodes get the limit when Redis or the network recovers",
+    };
+    writeln!(io.stdout, "{reach}")?;
     Ok(Exit::Success)
 }

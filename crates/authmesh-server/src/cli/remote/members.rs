@@ -98,44 +98,34 @@ pub(crate) struct MemberList {
     pub(crate) members: Vec<Member>,
 }
 
-/// A member of the cluster, as the queried node sees it. Nodes of other versions may omit fields.
+/// A member of the cluster, as the queried node sees it.
 #[derive(Deserialize)]
 pub(crate) struct Member {
     /// The member's name.
     pub(crate) node: String,
-    #[serde(default)]
     pub(crate) incarnation: String,
     pub(crate) address: Option<String>,
     pub(crate) version: Option<String>,
     /// Time since the member last renewed its registration in Redis.
     pub(crate) age_seconds: Option<u64>,
     /// Whether the member renews its registration or responds to gossip.
-    #[serde(default)]
     pub(crate) live: bool,
-    #[serde(default, rename = "this")]
+    #[serde(rename = "this")]
     pub(crate) is_self: bool,
     /// Whether the member is registered in Redis.
-    #[serde(default = "default_true")]
     pub(crate) registered: bool,
     /// The member's gossip address. Empty if the member does not use gossip.
-    #[serde(default)]
     pub(crate) gossip: String,
     /// Whether gossip reaches the member. `None` if the queried node does not use gossip.
     #[serde(rename = "found")]
     pub(crate) is_reachable: Option<bool>,
     /// Whether the queried node must keep proving that it has this member's revocations to stay coherent by gossip.
-    #[serde(default)]
     pub(crate) in_view: bool,
     /// Age of the latest proof that the queried node has the member's revocations.
     pub(crate) evidence_age_ms: Option<u64>,
     /// Whether the queried node still waits for this member to acknowledge it as a new member.
-    #[serde(default, rename = "waited_for")]
+    #[serde(rename = "waited_for")]
     pub(crate) is_awaiting_ack: bool,
-}
-
-/// The default of `Member::registered`. Versions without gossip list only registered members and omit that field.
-const fn default_true() -> bool {
-    true
 }
 
 impl Member {

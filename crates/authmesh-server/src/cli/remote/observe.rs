@@ -53,28 +53,24 @@ pub(crate) struct ObserveArgs {
     client: ClientArgs,
 }
 
-/// The response of `POST /v1/observations`. Nodes of other versions may omit fields.
+/// The response of `POST /v1/observations`.
 #[derive(Deserialize)]
 struct ObservationResponse {
     node: String,
     coherent: bool,
-    #[serde(default)]
     took_ms: u64,
     checked: CheckCounts,
     /// Number of differences that disappeared, because an update was still in transit.
-    #[serde(default)]
     in_flight: u64,
     /// Number of comparisons that failed, because Redis or a member was unavailable.
-    #[serde(default, rename = "could_not_ask")]
+    #[serde(rename = "could_not_ask")]
     skipped: u64,
     inconsistent: u64,
-    #[serde(default)]
     found: Vec<InconsistencyGroup>,
 }
 
 /// How many items of each kind were checked.
-#[derive(Deserialize, Default)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct CheckCounts {
     verdicts: u64,
     entries: u64,
@@ -93,7 +89,6 @@ struct CheckCounts {
 struct InconsistencyGroup {
     kind: String,
     count: u64,
-    #[serde(default)]
     oldest_seconds: u64,
     first: Inconsistency,
 }
@@ -103,9 +98,7 @@ struct Inconsistency {
     /// A description of what is wrong.
     what: String,
     /// The keyed hash of the entry or revocation.
-    #[serde(default)]
     name: String,
-    #[serde(default)]
     channel: u64,
     /// The member that differs from the node, if any.
     #[serde(rename = "peer")]

@@ -104,9 +104,7 @@ struct ListedRevocation {
     /// The keyed hash of a session or token that stays valid.
     except: Option<String>,
     /// The keyed hash of a second value, of kind `only_kind`, that a token must also have to be revoked.
-    #[serde(default)]
     only: Option<String>,
-    #[serde(default)]
     only_kind: Option<String>,
     /// Tokens issued in or before this second are revoked. `None` if the time of issue does not matter.
     not_before: Option<Unix>,
@@ -114,9 +112,7 @@ struct ListedRevocation {
     /// When the revocation was created.
     at: Unix,
     /// Who created it.
-    #[serde(default)]
     by: String,
-    #[serde(default)]
     why: String,
 }
 

@@ -6,15 +6,13 @@ use serde::Deserialize;
 
 use crate::cli::common::text::{TextTable, format_percent, format_size, or_dash, thousands};
 
-/// The response of `GET /v1/followers`. Older nodes have no `services`.
-#[derive(Deserialize, Default)]
-#[serde(default)]
+/// The response of `GET /v1/followers`.
+#[derive(Deserialize)]
 pub(super) struct ServiceList {
     pub(super) services: Vec<Service>,
 }
 
-#[derive(Deserialize, Default)]
-#[serde(default)]
+#[derive(Deserialize)]
 pub(super) struct Service {
     name: String,
     workers: u64,
@@ -26,8 +24,7 @@ pub(super) struct Service {
     counts: Counts,
 }
 
-#[derive(Deserialize, Default)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct Counts {
     hits: u64,
     misses: u64,
@@ -36,7 +33,7 @@ struct Counts {
 }
 
 impl Service {
-    /// Whether the service is connected but does not report, as is the case with older packages.
+    /// Whether the service is connected but has not reported.
     pub(super) const fn is_silent(&self) -> bool {
         self.streams > 0 && self.workers == 0
     }

@@ -14,8 +14,8 @@ use super::services::{Service, ServiceList, services_table};
 use crate::cli::common::client::{AdminClient, ClientArgs};
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{
-    TextTable, count, format_duration, format_percent, format_size, format_time, or_dash, row, sanitize,
-    sanitize_up_to, thousands, yes_or_no,
+    TextTable, count, format_duration, format_percent, format_size, or_dash, row, sanitize, sanitize_up_to, thousands,
+    yes_or_no,
 };
 
 /// A node shortens causes to this length.
@@ -60,8 +60,7 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     if health.status != 503 {
         health.check_status(&[])?;
     }
-    // Older nodes lack this endpoint.
-    let has_services = followers.status == 200;
+    followers.check_status(&[])?;
     let state: Health = health.parse()?;
 
     if args.json {
@@ -72,7 +71,7 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
                 Some(_) => None,
                 None => members.parse::<Value>()?.get("members").cloned(),
             },
-            "services": if has_services { followers.parse::<Value>()?.get("services").cloned() } else { None },
+            "services": followers.parse::<Value>()?.get("services"),
         });
         writeln!(io.stdout, "{output}")?;
     } else {
@@ -80,12 +79,8 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
             Some(reason) => Err(reason),
             None => Ok(members.parse()?),
         };
-        let ServiceList { services } = if has_services {
-            followers.parse()?
-        } else {
-            ServiceList::default()
-        };
-        print(io.stdout, &stats.parse()?, &state, members.as_ref(), &services, io.now)?;
+        let ServiceList { services } = followers.parse()?;
+        print(io.stdout, &stats.parse()?, &state, members.as_ref(), &services)?;
     }
 
     Ok(if state.status == "ok" {
@@ -95,37 +90,26 @@ pub(crate) fn run(args: &StatusArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     })
 }
 
-/// The response of `GET /v1/stats`. Nodes of other versions may omit fields.
+/// The response of `GET /v1/stats`.
 #[derive(Deserialize)]
 struct Stats {
     node: String,
-    #[serde(default)]
     version: String,
-    #[serde(default)]
     uptime_seconds: u64,
-    #[serde(default)]
     counts: Counts,
     hit_rate: Option<f64>,
     /// Number of cached tokens.
-    #[serde(default)]
     verdicts: u64,
-    #[serde(default)]
     verdict_bytes: u64,
     /// Number of entries of the user's own cached data.
-    #[serde(default)]
     entries: u64,
-    #[serde(default)]
     entry_bytes: u64,
     verdict_age_limit: Option<AgeLimit>,
     follower_age_limit: Option<AgeLimit>,
-    #[serde(default, rename = "marks")]
+    #[serde(rename = "marks")]
     revocations: u64,
-    #[serde(default)]
     invalidated_tags: u64,
-    /// The Unix time at which the last revocation by claim expires. Older nodes do not support such revocations.
-    claim_revocations_until: Option<u64>,
     /// Number of revocations and cache invalidations that are waiting to be committed.
-    #[serde(default)]
     outbox: u64,
     gossip: Option<GossipStats>,
 }
@@ -138,7 +122,6 @@ struct AgeLimit {
 }
 
 #[derive(Deserialize, Default)]
-#[serde(default)]
 struct GossipStats {
     /// Number of members that gossip reaches.
     up: u64,
@@ -152,8 +135,7 @@ struct GossipStats {
 }
 
 /// Token checks since the node started. Accepted tokens were cache `hits`, or `verified` after a miss.
-#[derive(Deserialize, Default)]
-#[serde(default)]
+#[derive(Deserialize)]
 struct Counts {
     hits: u64,
     verified: u64,
@@ -173,46 +155,31 @@ struct Counts {
 #[derive(Deserialize)]
 pub(crate) struct Health {
     /// `ok` if the node is healthy.
-    pub(super) status: String,
-    /// `None` if the node is of an earlier version. Read [`Health::problems`] instead.
-    pub(super) problems: Option<Vec<Problem>>,
-    pub(super) coherent: bool,
+    status: String,
+    pub(crate) problems: Vec<Problem>,
+    coherent: bool,
     blind_for_seconds: Option<u64>,
     /// Set while Redis is unavailable and the node is still coherent.
     blind_in_seconds: Option<u64>,
-    #[serde(default)]
     ready: bool,
-    #[serde(default)]
     pub(crate) issuers: Vec<IssuerHealth>,
-    #[serde(default)]
     pub(crate) upstreams: Vec<UpstreamHealth>,
-    #[serde(default)]
     pub(crate) rechecks: Vec<RecheckHealth>,
     pub(crate) gossip: Option<GossipHealth>,
-    /// The current error with Redis or with loading the revocations.
-    #[serde(rename = "trouble")]
-    pub(crate) last_error: Option<String>,
     /// Whether the node reaches Redis: connected, unavailable or not_used.
-    #[serde(default)]
     pub(crate) redis: String,
     /// The files that the node reloads when they change.
-    #[serde(default)]
     pub(crate) files: Vec<FileHealth>,
-    /// The error of the token records database.
-    #[serde(rename = "database_trouble")]
-    pub(crate) database_error: Option<String>,
 }
 
 #[derive(Deserialize)]
 pub(crate) struct FileHealth {
-    pub(crate) file: String,
     /// Why the last reload failed.
     #[serde(rename = "trouble")]
     pub(crate) last_error: Option<String>,
 }
 
-#[derive(Deserialize, Default)]
-#[serde(default)]
+#[derive(Deserialize)]
 pub(crate) struct GossipHealth {
     /// Whether all other members have added this node to their member lists. `waits_for` names those that have not.
     joined: bool,
@@ -232,23 +199,18 @@ pub(crate) struct GossipHealth {
 pub(crate) struct IssuerHealth {
     pub(crate) issuer: String,
     /// Number of usable keys.
-    #[serde(default)]
     keys: u64,
     /// The keys of the JWKS that the node cannot use.
-    #[serde(default)]
     skipped: Vec<Value>,
     /// The version number of the JWKS.
     generation: Option<u64>,
     age_seconds: Option<u64>,
     /// Source of the JWKS: issuer, l2, member or local.
     source: Option<String>,
-    #[serde(default)]
     trusted: bool,
     /// How much longer the keys are trusted if the issuer stays unreachable.
     trusted_seconds: Option<u64>,
-    #[serde(default)]
     failures: u64,
-    #[serde(default)]
     circuit_open: bool,
     #[serde(rename = "trouble")]
     pub(crate) last_error: Option<String>,
@@ -258,12 +220,9 @@ pub(crate) struct IssuerHealth {
 #[derive(Deserialize)]
 pub(crate) struct UpstreamHealth {
     pub(crate) issuer: String,
-    #[serde(default)]
     failures: u64,
-    #[serde(default, rename = "open")]
+    #[serde(rename = "open")]
     circuit_open: bool,
-    #[serde(rename = "trouble")]
-    pub(crate) last_error: Option<String>,
 }
 
 /// An issuer whose signed tokens the node also confirms with the provider, every `lifetime_seconds`.
@@ -285,19 +244,11 @@ fn print(
     health: &Health,
     members: Result<&MemberList, &String>,
     services: &[Service],
-    now: u64,
 ) -> io::Result<()> {
     print_health(out, stats, health, members)?;
     print_usage(out, stats, services)?;
     print_age_limits(out, stats)?;
 
-    if let Some(until) = stats.claim_revocations_until {
-        let message = format!(
-            "nodes too old to support revocation by claim cannot become ready until {} UTC",
-            format_time(until, now)
-        );
-        row(out, "upgrade", &message)?;
-    }
     if stats.outbox > 0 {
         let update_count = count(stats.outbox, "update is", "updates are");
         row(out, "outbox", &format!("{update_count} waiting to be committed"))?;
@@ -365,7 +316,7 @@ fn print_health(
         },
     );
 
-    let problems = health.problems();
+    let problems = &health.problems;
     let has_problem = |issuer: &String| problems.iter().any(|problem| problem.subject.as_ref() == Some(issuer));
     // An issuer with introspection is in both lists if it also needs a JWKS, to verify its logout tokens.
     let mut is_ok: BTreeMap<&str, bool> = BTreeMap::new();
@@ -392,7 +343,7 @@ fn print_health(
         is_ok.len(),
     )?;
 
-    for problem in &problems {
+    for problem in problems {
         row(out, &sanitize(&problem.severity), &sanitize(&problem.title()))?;
         for (label, text) in [("cause", &problem.cause), ("remedy", &problem.remedy)] {
             if !text.is_empty() {

@@ -82,16 +82,16 @@ const OTHER_CONFIG_ADVICE: &str =
     "The node runs with a different configuration. Restart the node, or check that you passed the right file.";
 
 fn report_problems(health: &Health, report: &mut Findings) {
-    let problems = health.problems();
+    let problems = &health.problems;
     if problems.is_empty() {
         report.ok("the node reports no problems");
     }
     for problem in problems {
         let message = format!("the node reports: {}: {}", problem.title(), problem.cause);
         if problem.is_warning() {
-            report.warn(message, problem.remedy)
+            report.warn(message, &problem.remedy)
         } else {
-            report.fail(message, problem.remedy)
+            report.fail(message, &problem.remedy)
         }
     }
 }

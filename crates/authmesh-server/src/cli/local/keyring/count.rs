@@ -27,7 +27,7 @@ const MAX_NEEDED_LOG_AGE_SECONDS: Unix = 3600;
 pub(crate) struct KeyUsage {
     /// Unexpired revocations, including those that are only in the log so far. Every node reads them when it starts.
     pub(crate) revocations: u64,
-    /// Expired revocations that Redis still has. Nodes of earlier versions read them when they start.
+    /// Expired revocations that Redis still has. A starting node whose clock is behind still needs them.
     pub(crate) expired: u64,
     /// Registrations of members.
     pub(crate) members: u64,
@@ -38,7 +38,7 @@ pub(crate) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// Whether a node of the current version would miss data without the key.
+    /// Whether a node would miss data without the key.
     pub(crate) fn is_needed(&self, now: Unix) -> bool {
         let in_log = self
             .newest
@@ -46,7 +46,7 @@ impl KeyUsage {
         self.revocations > 0 || self.members > 0 || in_log
     }
 
-    /// Whether no node of any version needs the key.
+    /// Whether no node needs the key, whatever its clock says.
     pub(crate) fn is_removable(&self, now: Unix) -> bool {
         self.expired == 0 && !self.is_needed(now)
     }
@@ -229,7 +229,7 @@ mod tests {
         );
     }
 
-    /// A missing key leaves a starting node blind. Nodes of earlier versions also need the keys of expired revocations.
+    /// A missing key leaves a starting node blind.
     #[tokio::test]
     async fn a_key_is_removable_when_nothing_needs_it() {
         let cluster = Cluster::new();

@@ -43,8 +43,8 @@ pub(super) fn show(file: &Path, ring: &KeyRing, settings: &config::Tokens, io: &
 
     if sessions_with_unknown_key > 0 {
         io.note(&format!(
-            "{} sessions do not record which key they need, because an older version of authmesh last refreshed \
-             them. Keep all keys until these sessions are refreshed or expire, which takes at most 30 days",
+            "{} sessions do not record which key they need. Keep all keys until these sessions are refreshed or \
+             expire, which takes at most 30 days",
             thousands(sessions_with_unknown_key)
         ))?;
     }

@@ -147,13 +147,7 @@ fn request_explanation(
     token: &str,
 ) -> Result<(Explanation, Map<String, Value>), Failure> {
     let method = args.method.as_deref().map(str::to_ascii_uppercase);
-    let mut request = serde_json::json!({ "token": token });
-    // Omit the fields that are not set, because older nodes reject them even if they are null.
-    for (name, value) in [("path", &args.path), ("method", &method), ("host", &args.host)] {
-        if let Some(value) = value {
-            request[name] = value.as_str().into();
-        }
-    }
+    let request = serde_json::json!({ "token": token, "path": args.path, "method": method, "host": args.host });
     let response = admin.post("v1/explain", &request)?;
     // `check_status` hides the token if an error message echoes it.
     let response = response.check_status(&[token])?;
@@ -185,7 +179,7 @@ impl UnverifiedClaims {
     }
 }
 
-/// The response of `POST /v1/explain`. Older nodes omit some fields. Times are Unix times.
+/// The response of `POST /v1/explain`. Times are Unix times.
 #[derive(Deserialize)]
 struct Explanation {
     decision: Decision,

@@ -412,9 +412,6 @@ impl BulkRun<'_> {
                 Ok(progress) => self.record_progress(&batch, progress, is_ahead),
                 Err(failure) => Step::Stop(Interruption::failure(error_message(failure))),
             },
-            404 | 405 => Step::Stop(Interruption::failure(format!(
-                "{reason}, and that the node is not older than the CLI"
-            ))),
             408 | 429 | 502 | 503 | 504 => Step::Retry(reason, response.retry_after),
             _ => match response.parse() {
                 Ok(BulkProblem { kind, at: Some(at) }) if kind.ends_with("/bad-value") && at < batch.len() => {

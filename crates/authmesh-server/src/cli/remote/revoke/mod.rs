@@ -381,7 +381,7 @@ impl RevokeArgs {
         text_fields.chain(exact).chain(all_issuers).chain(tokens_only).collect()
     }
 
-    /// The fields that say how long to wait. Omits default values, because older nodes do not know these fields.
+    /// The fields that say how long to wait. Omits the node's defaults.
     fn wait_fields(&self) -> impl Iterator<Item = (String, Value)> {
         let all_live = (self.confirm == "all-live").then(|| ("wait_for".to_owned(), "all_live".into()));
         let deadline_field = (self.deadline != DEFAULT_DEADLINE)

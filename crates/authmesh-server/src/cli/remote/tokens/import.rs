@@ -85,7 +85,7 @@ impl Entry<'_> {
     }
 }
 
-/// The response of `POST /v1/tokens/import`. Older nodes send only `imported`.
+/// The response of `POST /v1/tokens/import`.
 #[derive(Default, Deserialize)]
 struct BatchOutcome {
     imported: u64,
@@ -112,12 +112,6 @@ struct Conflict {
     at: usize,
     id: String,
     fields: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct ImportProblem {
-    /// Index of the rejected key in the batch. An error that is not about one key lacks this field, and does not parse.
-    at: usize,
 }
 
 pub(super) fn run(args: &ImportArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
@@ -279,20 +273,11 @@ fn post(admin: &AdminClient, batch: &[Entry<'_>], io: &mut Io<'_>) -> Result<Opt
     }
     let keys = batch.iter().map(Entry::parse).collect::<Result<Value, _>>()?;
     let response = admin.post_slow("v1/tokens/import", &keys, EXTRA_TIMEOUT)?;
-    if response.is_rejection() {
-        if let Ok(outcome) = response.parse::<BatchOutcome>()
-            && !outcome.rejected.is_empty()
-        {
-            return Ok(Some(outcome));
-        }
-        // Older nodes stop at the first invalid key.
-        if let Ok(ImportProblem { at }) = response.parse()
-            && let Some(entry) = batch.get(at)
-        {
-            io.note(&format!(
-                "{entry} was rejected, and the keys before it were imported. Fix it and run the command again"
-            ))?;
-        }
+    if response.is_rejection()
+        && let Ok(outcome) = response.parse::<BatchOutcome>()
+        && !outcome.rejected.is_empty()
+    {
+        return Ok(Some(outcome));
     }
     parse_unless_rejected(&response, io)
 }

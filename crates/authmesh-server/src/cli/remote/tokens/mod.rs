@@ -180,11 +180,10 @@ fn create(args: &CreateArgs, io: &mut Io<'_>) -> Result<Exit, Failure> {
     Ok(Exit::Success)
 }
 
-/// The fields of a token record that `list` shows. Nodes of other versions may omit some.
+/// The fields of a token record that `list` shows.
 #[derive(Deserialize)]
 struct TokenSummary {
     id: String,
-    #[serde(default)]
     owner: String,
     kind: String,
     created_at: Unix,
@@ -209,7 +208,6 @@ impl TokenSummary {
 struct TokenRecordPage {
     tokens: Vec<Value>,
     /// The cursor for the next page. `None` on the last page.
-    #[serde(default)]
     next: Option<TokenId>,
 }
 
@@ -293,18 +291,15 @@ fn tokens_table(tokens: impl Iterator<Item = TokenSummary>, now: Unix) -> TextTa
     table
 }
 
-/// The response of `POST /v1/tokens/rotate`. Nodes of other versions may omit every field except `replaced`.
+/// The response of `POST /v1/tokens/rotate`.
 #[derive(Deserialize)]
 struct RotateResponse {
     /// The `kid` of the old key.
     replaced: String,
     /// When the new key starts signing.
-    #[serde(default)]
     signs_at: Unix,
     /// Nodes that have not confirmed the rotation. They may sign with the old key for up to `for_seconds`.
-    #[serde(default)]
     may_still_sign: Vec<String>,
-    #[serde(default)]
     for_seconds: u64,
 }
 

@@ -105,34 +105,14 @@ fn doctor_reports_the_problems_of_a_node_unchanged() {
                 "cause": "refused", "remedy": "Fix it." })
     };
     let health = |problems: Value| {
-        json!({ "status": "ok", "coherent": true, "problems": problems,
-                "upstreams": [{ "issuer": "http://127.0.0.1:1", "failures": 2, "trouble": "HTTP 401" }] })
+        json!({ "status": "ok", "coherent": true, "ready": true, "problems": problems, "redis": "not_used",
+                "issuers": [], "rechecks": [], "files": [],
+                "upstreams": [{ "issuer": "http://127.0.0.1:1", "failures": 0, "open": false }] })
     };
     assert_eq!(findings(200, &health(json!([]))), ["ok the node reports no problems"]);
     assert_eq!(
         findings(200, &health(json!([problem("a new severity"), problem("warning")]))),
         ["fail", "warn"].map(|level| format!("{level} the node reports: x: it fails (new_kind, for 1 min): refused"))
-    );
-}
-
-#[test]
-fn doctor_shows_the_errors_of_a_node_without_a_list_of_problems() {
-    let file = |trouble: Option<&str>| json!({ "file": "/run/ops", "trouble": trouble });
-    let health = json!({
-        "status": "blind", "coherent": false, "redis": "unavailable", "trouble": "refused", "database_trouble": "down",
-        "files": [file(None), file(Some("entry 2 has no role"))],
-        "upstreams": [{ "issuer": "https://b", "failures": 2, "trouble": "HTTP 401" }],
-    });
-    assert_eq!(
-        findings(200, &health),
-        [
-            "fail the node reports: this node is blind: refused",
-            "fail the node reports: the database fails: down",
-            "fail the node reports: /run/ops: the file cannot be used: entry 2 has no role",
-            "warn the node reports: https://b: token checks fail: HTTP 401",
-            "ok the node has loaded the current version of 1 file",
-            "warn issuer http://127.0.0.1:1: not configured on the running node",
-        ]
     );
 }
 

@@ -40,7 +40,7 @@ fn explanations_are_printed_as_text() {
     let seen = stub.only();
     assert_eq!((seen.method.as_str(), seen.target.as_str()), ("POST", PATH));
     assert_eq!(seen.bearer, format!("Bearer {CREDENTIAL}"));
-    assert_eq!(seen.body, json!({ "token": token }));
+    assert_eq!(seen.body["token"], token);
 }
 
 #[test]

@@ -11,7 +11,7 @@ const A: &str = "92b9f0c1fd054b10d259c6cecbabb12e";
 const B: &str = "f8b1a71ce54f60d92dae5f502e32f82f";
 const C: &str = "d8b14e77e4e861144ae8c0e0f2776d3a";
 
-fn member(node: &str, incarnation: &str, live: bool, changes: Value) -> Value {
+pub(super) fn member(node: &str, incarnation: &str, live: bool, changes: Value) -> Value {
     let member = json!({
         "node": node, "incarnation": incarnation, "address": "", "version": "0.4.1", "age_seconds": 12, "live": live, "this": false,
         "registered": true, "gossip": "10.0.0.7:7946", "found": live, "in_view": true, "evidence_age_ms": 120,

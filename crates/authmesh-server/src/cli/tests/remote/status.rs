@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::members::member;
 use crate::cli::common::io::Exit;
 use crate::cli::tests::stub::Stub;
 use crate::cli::tests::{CREDENTIAL, authmesh, with_fields};
@@ -9,7 +10,8 @@ use crate::cli::tests::{CREDENTIAL, authmesh, with_fields};
 fn stats() -> Value {
     json!({
         "node": "orders-5d", "version": "0.4.1", "uptime_seconds": 7_300,
-        "counts": { "hits": 98_700, "verified": 1_204, "blind_hits": 2, "blind_verified": 1, "refused": 12, "revoked": 1, "could_not_ask": 0, "more": 1 },
+        "counts": { "hits": 98_700, "verified": 1_204, "blind_hits": 2, "blind_verified": 1, "refused": 12, "revoked": 1, "could_not_ask": 0,
+                    "follower_hits": 0, "more": 1 },
         "hit_rate": 0.987, "verdicts": 1_000, "verdict_bytes": 1_572_864, "entries": 0, "entry_bytes": 0, "marks": 1,
         "invalidated_tags": 2,
         "outbox": 0,
@@ -18,7 +20,8 @@ fn stats() -> Value {
 
 fn health() -> Value {
     json!({
-        "status": "ok", "coherent": true, "blind_for_seconds": null, "ready": true,
+        "status": "ok", "coherent": true, "blind_for_seconds": null, "ready": true, "problems": [],
+        "redis": "connected", "rechecks": [], "files": [],
         "issuers": [
             { "issuer": "https://login.example.com", "keys": 3, "skipped": ["keys[3]: use is not sig"], "generation": 17,
               "age_seconds": 245, "source": "l2", "trusted": true, "trusted_seconds": 86_155, "failures": 0, "circuit_open": false,
@@ -30,9 +33,8 @@ fn health() -> Value {
 
 fn members() -> Value {
     json!({ "members": [
-        { "node": "orders-5d", "incarnation": "a1", "address": "", "version": "0.4.1", "age_seconds": 0, "live": true, "this": true },
-        { "node": "orders-7\u{1b}", "incarnation": "b2", "address": "10.0.0.7:7946", "version": "0.4.1", "age_seconds": 12,
-          "live": false, "this": false },
+        member("orders-5d", "a1", true, json!({ "this": true })),
+        member("orders-7\u{1b}", "b2", false, json!({ "address": "10.0.0.7:7946" })),
     ] })
 }
 
@@ -41,6 +43,7 @@ fn node(stats: (u16, &Value), health: (u16, &Value), members: (u16, &Value)) -> 
         ("/v1/stats", stats.0, stats.1.to_string()),
         ("/v1/health", health.0, health.1.to_string()),
         ("/v1/members", members.0, members.1.to_string()),
+        ("/v1/followers", 200, json!({ "services": [] }).to_string()),
     ])
 }
 
@@ -179,13 +182,11 @@ fn unhealthy_nodes_give_exit_code_1() {
         output.assert_exit(Exit::CheckFailed);
         for says in [
             "blind, blind for 1 min, not ready",
-            "issuers 0 of 2 ok",
+            "issuers 1 of 2 ok",
             "  no        -             3 ",
             "https://partner.example.com   open      7\n",
-            "  warning  https://partner.example.com: token checks fail\n           cause: HTTP 500\n",
             "  hit rate -\n",
             "  outbox   2 updates are waiting to be committed\n",
-            "  warning  https://login.example.com: the last JWKS fetch failed\n           cause: connection refused\n",
         ] {
             output.assert_stdout_has(says);
         }
@@ -271,7 +272,7 @@ fn json_combines_the_responses() {
     let combined = output.json();
     assert_eq!(
         combined,
-        json!({ "stats": stats(), "health": health(), "members": members()["members"], "services": null })
+        json!({ "stats": stats(), "health": health(), "members": members()["members"], "services": [] })
     );
 }
 
@@ -321,7 +322,8 @@ fn plain_http_to_other_machines_gives_a_warning() {
 #[test]
 fn services_are_listed_and_the_hit_rate_says_whose_hits_it_has() {
     let services = json!([
-        { "name": "legacy", "streams": 1 },
+        { "name": "search", "streams": 1, "workers": 0, "blind_workers": 0, "packages": [],
+          "counts": { "hits": 0, "misses": 0, "stale": 0, "rejections": {} } },
         { "name": "orders", "streams": 3, "workers": 4, "blind_workers": 1, "packages": ["go 1.2.3"],
           "cache_bytes": 1024, "revocation_bytes": 512,
           "counts": { "hits": 995, "misses": 5, "stale": 2, "rejections": { "expired": 6, "revoked": 1 } } },
@@ -338,7 +340,7 @@ fn services_are_listed_and_the_hit_rate_says_whose_hits_it_has() {
         .assert_stdout_has("98.7 %, with 995 hits in services, without the hits of services that do not report")
         .assert_stdout_has(
             "service (at this node)   streams   workers   blind   checks   hit rate   stale   rejected   memory    package\n\
-             legacy                   1         0         0       0        -          0       0          -         -\n\
+             search                   1         0         0       0        -          0       0          -         -\n\
              orders                   3         4         1       1,000    99.5 %     2       7          1.5 KiB   go 1.2.3\n",
         );
     assert_eq!(stub.run(&["status", "--json"]).json()["services"], services);

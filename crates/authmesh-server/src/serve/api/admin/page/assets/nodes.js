@@ -14,7 +14,7 @@ const PARTITION_WARNING =
   "Redis is unreachable, so the node may still be running behind a network partition. " +
   "If so, each side of the partition accepts tokens that the other side has revoked, for up to an hour.";
 const METRICS_NOTE =
-  "Nodes share their metrics through Redis. A node has none here without Redis, or if it is new or an older version.";
+  "Nodes share their metrics through Redis. A node has none here without Redis, or if it is new.";
 
 /** The state of a node, as [CSS class, name, explanation]. */
 function nodeState(node) {
