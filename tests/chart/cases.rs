@@ -244,6 +244,8 @@ pub(crate) fn refused() -> Vec<(Value, &'static [&'static str])> {
             json!({"workload": {"extraEnv": [{"name": "AUTHMESH_TLS_CERT_FILE", "value": "/a"}]}}),
             &["AUTHMESH_TLS_CERT_FILE", "set tls.existingSecret instead"],
         ),
+        (json!({"networkPolicy": {"restrictEgress": null}}), &["restrictEgress"]),
+        (json!({"autoscaling": {"setReplicas": null}}), &["setReplicas"]),
         // The chart sets the snapshot itself.
         (
             json!({"config": {"revocations": {"snapshot": "/a"}}}),

@@ -244,8 +244,7 @@ fn kubelet_delays_the_stop_of_nodes() {
     }
 }
 
-/// Pods of a StatefulSet keep their names. Those of the former version read the same ConfigMap, so the setting is not
-/// in it.
+/// Pods of a StatefulSet keep their names.
 #[test]
 fn only_pods_of_a_statefulset_have_unique_names() {
     let mut unique = 0;

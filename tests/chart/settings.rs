@@ -314,9 +314,6 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         let config = json!({"tls": {"expiry_warning": expiry_warning}});
         add(good, json!({"tls": {"existingSecret": "a"}, "config": config}));
     }
-    // With --reuse-values, an upgrade from an earlier chart lacks these values.
-    add(true, json!({"redis": {"sentinel": null}}));
-    add(true, json!({"tls": null, "config": {"tls": null}}));
     let ca_file = json!({"name": "AUTHMESH_CA_FILE", "value": "/run/secrets/idp/ca.crt"});
     add(true, json!({"workload": {"extraEnv": [ca_file]}}));
     all.extend(super::sections::CASES.iter().map(|case| (case.values.clone(), true)));

@@ -28,7 +28,7 @@ routes = []
 {{- define "authmesh.settings" -}}
 {{- $sections := mergeOverwrite (dict "log" (dict "format" "json")) (deepCopy .Values.config) (include "authmesh.ownSettings" . | fromJson) -}}
 {{- /* The listeners with TLS are in a variable of the pod. */ -}}
-{{- $_ := set $sections "tls" (omit (default dict $sections.tls) "listeners") -}}
+{{- $_ := set $sections "tls" (omit $sections.tls "listeners") -}}
 {{- $text := include "authmesh.sections" $sections -}}
 {{- if and (not (hasKey $sections.cluster "existing")) (include "authmesh.moves" (dict "root" . "config" $text)) -}}
 {{- $_ := set $sections.cluster "existing" true -}}
@@ -79,7 +79,6 @@ routes = []
 {{- else -}}
 {{- with .Values.redis.username -}}{{- $_ := set $redis "username" . -}}{{- end -}}
 {{- if .Values.redis.existingSecret -}}{{- $_ := set $redis "password_file" (printf "%s/redis-password" $secrets) -}}{{- end -}}
-{{- /* With --reuse-values, an upgrade from an earlier chart has no `redis.sentinel`. */ -}}
 {{- with .Values.redis.sentinel -}}
 {{- with .primary -}}{{- $_ := set $redis "sentinel_primary" . -}}{{- end -}}
 {{- with .username -}}{{- $_ := set $redis "sentinel_username" . -}}{{- end -}}

@@ -35,7 +35,7 @@ repeats the running count until it can be removed safely.
 {{- define "authmesh.replicas" -}}
 {{- if not .Values.autoscaling.enabled -}}
 {{- .Values.workload.replicas -}}
-{{- else if and (ne (toString .Values.autoscaling.setReplicas) "false") (not (include "authmesh.canOmitReplicas" .)) -}}
+{{- else if and .Values.autoscaling.setReplicas (not (include "authmesh.canOmitReplicas" .)) -}}
 {{- $least := int .Values.autoscaling.minReplicas -}}
 {{- $count := dig "spec" "replicas" $least (include "authmesh.live" . | fromJson) | int -}}
 {{- /* 0 is a decision of the user, and pauses the autoscaler. */ -}}

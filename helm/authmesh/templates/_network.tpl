@@ -49,11 +49,6 @@ namespace that its name tells.
 {{- end }}
 {{- end -}}
 
-{{/* "true" unless the policies have no egress rules. With --reuse-values, the value may be missing. */}}
-{{- define "authmesh.restrictsEgress" -}}
-{{- if ne (toString .Values.networkPolicy.restrictEgress) "false" -}}true{{- end -}}
-{{- end -}}
-
 {{/*
 The OpenTelemetry collectors, as JSON: their `ports`, and the variables whose port is `unknown` until a pod starts. As in a node,
 AUTHMESH_TELEMETRY_ENDPOINT overrides the configuration, and both override OpenTelemetry's own variables.

@@ -150,7 +150,7 @@ volumeMounts:
             - key: {{ include "authmesh.cacheKey" . }}
               path: cache-token
       {{- end }}
-      {{- with (.Values.tls).existingSecret }}
+      {{- with .Values.tls.existingSecret }}
       - secret:
           name: {{ . }}
           items:
@@ -182,7 +182,7 @@ volumeMounts:
             - key: {{ .Values.redis.existingSecretKey }}
               path: redis-password
       {{- end }}
-      {{- if (.Values.redis.sentinel).existingSecret }}
+      {{- if .Values.redis.sentinel.existingSecret }}
       - secret:
           name: {{ .Values.redis.sentinel.existingSecret }}
           items:

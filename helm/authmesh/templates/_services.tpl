@@ -1,4 +1,4 @@
-{{/* The services that use a package. With --reuse-values, an upgrade from an earlier chart has no `services`. */}}
+{{/* The services that use a package. */}}
 
 {{/* The entries of `services` that are no members, with their defaults and the name of their Secret, as a JSON list. */}}
 {{- define "authmesh.services" -}}

@@ -29,7 +29,7 @@ is made from `authmesh config settings`.
 {{- include "authmesh.checkValue" (dict "at" "redis.username" "rule" (get $rules "redis.username") "value" .) -}}
 {{- end -}}
 {{- range $key := list "primary" "username" -}}
-{{- with get (default dict $.Values.redis.sentinel) $key -}}
+{{- with get $.Values.redis.sentinel $key -}}
 {{- include "authmesh.checkValue" (dict "at" (print "redis.sentinel." $key) "rule" (get $rules (print "redis.sentinel_" $key)) "value" .) -}}
 {{- end -}}
 {{- end -}}

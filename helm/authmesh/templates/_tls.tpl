@@ -1,11 +1,11 @@
-{{/* TLS on the listeners. With --reuse-values, an upgrade from an earlier chart has neither `tls` nor `config.tls`. */}}
+{{/* TLS on the listeners. */}}
 
 {{/* The names of the listeners that use TLS, as a JSON list. */}}
 {{- define "authmesh.tlsListeners" -}}
-{{- if not (.Values.tls).existingSecret -}}
+{{- if not .Values.tls.existingSecret -}}
 []
 {{- else -}}
-{{- include "authmesh.words" (default (list "server" "admin" "logout" "cache_api" "tokens") (.Values.config.tls).listeners) -}}
+{{- include "authmesh.words" (default (list "server" "admin" "logout" "cache_api" "tokens") .Values.config.tls.listeners) -}}
 {{- end -}}
 {{- end -}}
 
@@ -25,11 +25,6 @@
 {{- default (ternary "localhost" $service (eq .Values.workload.kind "Sidecar")) .Values.tls.serverName -}}
 {{- end -}}
 
-{{/* The key of the CA's certificate in the Secret. Empty for a public CA. */}}
-{{- define "authmesh.tlsCaKey" -}}
-{{- dig "caSecretKey" "ca.crt" .Values.tls -}}
-{{- end -}}
-
 {{- define "authmesh.checkTls" -}}
 {{- $v := .Values -}}
 {{- $variables := list -}}
@@ -39,7 +34,7 @@
 {{- fail (printf "workload.extraEnv sets %s, which the probes and Services would not follow: set %s instead" $name $value) -}}
 {{- end -}}
 {{- end -}}
-{{- if ($v.tls).existingSecret -}}
+{{- if $v.tls.existingSecret -}}
 {{- $tokens := or (ne (default "off" ($v.config.tokens).listen) "off") (has "AUTHMESH_TOKENS_LISTEN" $variables) -}}
 {{- $enabled := dict "server" true "admin" $v.admin.enabled "logout" $v.logout.enabled "cache_api" $v.cacheApi.enabled "tokens" $tokens -}}
 {{- $isUsed := false -}}
@@ -47,7 +42,7 @@
 {{- if not $isUsed -}}
 {{- fail "config.tls.listeners names only disabled listeners, so none would use TLS: enable one of them, or remove config.tls.listeners" -}}
 {{- end -}}
-{{- else if or $v.config.tls ($v.tls).serverName -}}
+{{- else if or $v.config.tls $v.tls.serverName -}}
 {{- fail (printf "%s is set, but tls.existingSecret is empty, so the listeners would use plain HTTP: set it to a Secret with tls.crt and tls.key" (ternary "tls.serverName" "config.tls" (empty $v.config.tls))) -}}
 {{- end -}}
 {{- end -}}

@@ -38,7 +38,7 @@
 {{- if and $redis $responseMillis (lt (float64 $responseMillis) 200.0) -}}
 {{- fail "config.redis.response_timeout must be at least 200ms, because a write also waits for a replica" -}}
 {{- end -}}
-{{- $sentinel := default dict $v.redis.sentinel -}}
+{{- $sentinel := $v.redis.sentinel -}}
 {{- if and $v.redis.url (not $sentinel.primary) (or $sentinel.username $sentinel.existingSecret) -}}
 {{- fail "redis.sentinel has credentials, but no primary: set redis.sentinel.primary, or remove the credentials" -}}
 {{- end -}}

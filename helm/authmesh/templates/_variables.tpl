@@ -25,7 +25,6 @@
     fieldRef:
       fieldPath: metadata.name
 {{- if include "authmesh.hasUniqueNames" $root }}
-# A variable, because pods with an older image also read the ConfigMap.
 - name: AUTHMESH_CLUSTER_UNIQUE_NAMES
   value: "true"
 {{- end }}
@@ -43,13 +42,13 @@
   value: {{ quote . }}
 {{- end }}
 {{- end }}
-{{- if ($root.Values.tls).existingSecret }}
+{{- if $root.Values.tls.existingSecret }}
 # Variables, because during a rollout the ConfigMap also reaches pods that have other probes and no certificate.
 - name: AUTHMESH_TLS_CERT_FILE
   value: /run/secrets/authmesh/tls.crt
 - name: AUTHMESH_TLS_KEY_FILE
   value: /run/secrets/authmesh/tls.key
-{{- if ($root.Values.config.tls).listeners }}
+{{- if $root.Values.config.tls.listeners }}
 - name: AUTHMESH_TLS_LISTENERS
   value: {{ include "authmesh.tlsListeners" $root | fromJsonArray | join "," | quote }}
 {{- end }}

@@ -32,7 +32,7 @@ most networks judge a connection by the port of the pod that it is sent on to: i
 {{- $redisPorts := list }}
 {{- if and .Values.redis.url $policy.redisPodPorts }}{{ $redisPorts = $policy.redisPodPorts }}{{ end }}
 {{- /* The URLs of Sentinels do not reveal the port of Redis. */}}
-{{- if (.Values.redis.sentinel).primary }}{{ $redisPorts = append $redisPorts 6379 }}{{ end }}
+{{- if .Values.redis.sentinel.primary }}{{ $redisPorts = append $redisPorts 6379 }}{{ end }}
 {{- range include "authmesh.redisUrls" . | fromJsonArray }}
 {{- $redisPorts = append $redisPorts (int (default "6379" (regexFind ":[0-9]+/?0?$" . | trimPrefix ":" | trimSuffix "/0" | trimSuffix "/"))) }}
 {{- end }}
@@ -47,7 +47,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "authmesh.selector" . | nindent 6 }}
-  policyTypes: [Ingress{{ if include "authmesh.restrictsEgress" . }}, Egress{{ end }}]
+  policyTypes: [Ingress{{ if .Values.networkPolicy.restrictEgress }}, Egress{{ end }}]
   ingress:
     # Forward auth, services, health and metrics.
     - ports:
@@ -111,7 +111,7 @@ spec:
     {{- with $policy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
-  {{- if include "authmesh.restrictsEgress" . }}
+  {{- if .Values.networkPolicy.restrictEgress }}
   egress:
     {{- include "authmesh.names" . | nindent 4 }}
     {{- if .Values.gossip.enabled }}

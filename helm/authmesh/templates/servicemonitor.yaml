@@ -24,7 +24,7 @@ spec:
       tlsConfig:
         # Prometheus connects to the address of each pod, which is not in the certificate.
         serverName: {{ include "authmesh.tlsServerName" . | quote }}
-        {{- with include "authmesh.tlsCaKey" . }}
+        {{- with .Values.tls.caSecretKey }}
         ca:
           secret:
             name: {{ $.Values.tls.existingSecret }}

@@ -246,6 +246,9 @@ def schema(program, chart):
     values = yaml.safe_load((Path(chart) / "values.yaml").read_text())
     complete = chart_part({key: value for key, value in values.items() if key not in ("issuers", "routes", "config")})
     complete["properties"].update(program_part(program))
+    # A missing value would count as false, which lifts the egress rules or scales the release down to one pod.
+    complete["properties"]["networkPolicy"]["required"] = ["restrictEgress"]
+    complete["properties"]["autoscaling"]["required"] = ["setReplicas"]
     # Helm adds global values.
     complete["properties"]["global"] = ANY_OBJECT
     # The condition of a parent chart. A default in values.yaml would override the parent's tags.

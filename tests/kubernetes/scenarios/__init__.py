@@ -9,7 +9,6 @@ Scenario = Callable[[Release], None]
 
 # Those with a Valkey Cluster need the most CPU, so they are spread out and rarely run at the same time.
 SCENARIOS: list[Scenario] = [
-    upgrade.upgrade_from_earlier_chart,
     services.services_come_and_go,
     install.install_and_upgrade,
     rollback.rollback_after_key_rotation,
@@ -32,7 +31,7 @@ SCENARIOS: list[Scenario] = [
     gitops.handover_with_client_side_apply,
     gitops.handover_with_server_side_apply,
     services.services_with_gitops,
-    services.services_after_chart_upgrade,
+    services.follower_becomes_service,
     services.services_in_parent_chart,
     upgrade.resize_snapshot_volumes,
     upgrade.change_of_kind,

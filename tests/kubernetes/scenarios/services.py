@@ -13,10 +13,7 @@ from harness.namespace import Namespace, wait_for
 from harness.release import AUDIENCE, WAIT, Release
 from harness.service import Service, request, start_client
 from scenarios.gitops import render, sync
-from scenarios.upgrade import extract_chart
 
-# The last version of the chart without `services`.
-COMMIT_WITHOUT_SERVICES = "3c2828bc"
 BILLING_AUDIENCE = "billing-api"
 ORDERS = {"name": "orders", "audience": AUDIENCE, "maySignOut": True}
 ADMIN_ROUTE = {"path": "/admin", "scopes": ["admin"]}
@@ -146,21 +143,16 @@ def services_with_gitops(release: Release) -> None:
     assert render(release) == render(release)
 
 
-def services_after_chart_upgrade(release: Release) -> None:
-    """A release from before `services` upgrades with --reuse-values, and its follower keeps its secret as a service."""
+def follower_becomes_service(release: Release) -> None:
+    """A follower from `config.server` keeps its secret when it moves to `services`."""
     namespace = release.namespace
     start_client(namespace)
-    chart = release.chart
     release.values["config"] = {"server": {"followers": [f"orders={AUDIENCE}"]}}
-    release.chart = extract_chart(release, COMMIT_WITHOUT_SERVICES)
     release.install()
     release.revoke("bob")
     secret = release.authmesh("authmesh-0", "client-secret", "orders", "--follower").strip()
 
-    release.chart = chart
-    upgrade = ("upgrade", "authmesh", str(chart), "--reuse-values", *WAIT)
-    namespace.helm(*upgrade)
-    release.check()
+    upgrade = ("upgrade", "authmesh", str(release.chart), "--reuse-values", *WAIT)
     processes = release.node_processes()
     namespace.helm(*upgrade, f"--set-json=services={json.dumps([ORDERS])}", "--set-json=config.server.followers=[]")
     orders = Service(release, "orders")

@@ -6,42 +6,19 @@ from pathlib import Path
 
 from harness import manifests
 from harness.namespace import REPOSITORY, CommandError, Object
-from harness.release import Release
+from harness.release import WAIT, Release
 from scenarios.gitops import sync
 
-# A version of the chart that has its generated secrets in the release's manifest.
-EARLIER_COMMIT = "5c3da4aa"
 # The last release.
 PREVIOUS_COMMIT = "3db6790f"
 
 
-def extract_chart(release: Release, commit: str) -> Path:
-    archive = release.namespace.scratch / "earlier.tar"
+def extract_previous_chart(release: Release) -> Path:
+    archive = release.namespace.scratch / "previous.tar"
     git = ("git", "-c", f"safe.directory={REPOSITORY}", "-C", str(REPOSITORY))
-    release.namespace.run(*git, "archive", f"--output={archive}", commit, "helm/authmesh")
+    release.namespace.run(*git, "archive", f"--output={archive}", PREVIOUS_COMMIT, "helm/authmesh")
     release.namespace.run("tar", "-xf", str(archive))
     return release.namespace.scratch / "helm/authmesh"
-
-
-def upgrade_from_earlier_chart(release: Release) -> None:
-    """A release keeps all its secrets through two upgrades, and on its way back to the earlier chart."""
-    current_chart, earlier_chart = release.chart, extract_chart(release, EARLIER_COMMIT)
-    release.values |= {"valkey": {"enabled": True}, "cacheApi": {"enabled": True}}
-    release.chart = earlier_chart
-    release.install()
-    release.revoke("bob")
-    secrets = release.secrets()
-    assert len(secrets) == 6, list(secrets)
-
-    release.chart = current_chart
-    for _ in range(2):
-        release.upgrade()
-        assert release.secrets() == secrets
-        release.check()
-
-    release.chart = earlier_chart
-    release.upgrade(wait=False)
-    assert release.secrets() == secrets
 
 
 def read_stable_state(release: Release) -> Object:
@@ -61,7 +38,7 @@ def check_upgrade_from_previous_chart(release: Release, deploy: Callable[[], obj
         "config": {"telemetry": {"endpoint": "http://127.0.0.1:4318"}},
     }
     release.start_redis()
-    release.chart = extract_chart(release, PREVIOUS_COMMIT)
+    release.chart = extract_previous_chart(release)
     if os.environ.get("AUTHMESH_PREVIOUS_BIN"):
         release.values["image"]["tag"] = "previous"
     deploy()
@@ -90,6 +67,10 @@ def previous_chart_with_helm(release: Release) -> None:
     release.rollback("1")
     release.check()
 
+    # The previous image runs with the current chart, which gets none of its own default values here.
+    release.namespace.helm("upgrade", "authmesh", str(release.chart), "--reuse-values", *WAIT)
+    release.check()
+
 
 def previous_chart_with_gitops(release: Release) -> None:
     """`kubectl apply` declares gossip's TCP port, and changes no selector, secret or policy."""
@@ -101,12 +82,8 @@ def own_pod_ip_variable(release: Release) -> None:
     pod_ip = {"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}
     # A node does not start unless Kubernetes can expand this.
     release.values["workload"]["extraEnv"] = [pod_ip, {"name": "AUTHMESH_SERVER_LISTEN", "value": "$(POD_IP):8400"}]
-    current_chart = release.chart
-    release.chart = extract_chart(release, PREVIOUS_COMMIT)
     release.install()
     release.revoke("bob")
-
-    release.chart = current_chart
     release.upgrade("config.log.format=text")
     release.check()
 

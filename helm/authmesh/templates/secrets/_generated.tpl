@@ -50,8 +50,6 @@ and Helm would then delete it.
 {{- $data := merge dict .data $liveData -}}
 {{- if or (not (deepEqual $data $liveData)) (ne (get $liveAnnotations "helm.sh/resource-policy") "keep") }}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation" "helm.sh/resource-policy" "keep" }}
-{{- /* With these, a chart version that has the secret in its manifest can adopt it. */}}
-{{- $owner := dict "meta.helm.sh/release-name" $release.Name "meta.helm.sh/release-namespace" $release.Namespace }}
 ---
 apiVersion: v1
 kind: Secret
@@ -61,7 +59,7 @@ metadata:
   labels:
     {{- merge (include "authmesh.labels" .root | fromYaml) (dig "metadata" "labels" dict $live) | toYaml | nindent 4 }}
   annotations:
-    {{- merge $hook $owner (default dict .annotations) $liveAnnotations | toYaml | nindent 4 }}
+    {{- merge $hook (default dict .annotations) $liveAnnotations | toYaml | nindent 4 }}
 type: {{ .type }}
 data:
   {{- toYaml $data | nindent 2 }}

@@ -35,7 +35,7 @@ app.kubernetes.io/component: secrets
 metadata:
   labels:
     {{- include "authmesh.podLabels" (dict "root" $root "selector" (include "authmesh.job.selector" $root)) | nindent 4 }}
-  {{- with ($root.Values.secretJobs).podAnnotations }}
+  {{- with $root.Values.secretJobs.podAnnotations }}
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}

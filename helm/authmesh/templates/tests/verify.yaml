@@ -2,7 +2,7 @@
 {{- $test := .Values.test }}
 {{- $tls := include "authmesh.serverUsesTls" . }}
 {{- $caKey := "" }}
-{{- if $tls }}{{ $caKey = include "authmesh.tlsCaKey" . }}{{ end }}
+{{- if $tls }}{{ $caKey = .Values.tls.caSecretKey }}{{ end }}
 {{- $service := printf "%s.%s.svc" (include "authmesh.fullname" .) .Release.Namespace }}
 apiVersion: v1
 kind: ConfigMap

@@ -14,7 +14,7 @@
 What this upgrade does with the generated certificates, as JSON: `act` is "make", "keep", or "wait" if they are due and cannot be replaced yet;
 `issued` is when the present ones were made, in seconds since 1970. They last for 730 days, and are due after 365.
 
-Their authority stays, so servers and nodes trust new ones at once. Releases of older charts have no key of their authority: one upgrade adds a new
+Their authority stays, so servers and nodes trust new ones at once. If the key of the authority is missing, one upgrade adds a new
 authority to those that all trust, and the next one can replace the certificates.
 */}}
 {{- define "authmesh.valkey.renewal" -}}

@@ -242,7 +242,7 @@ spec:
   podSelector:
     matchLabels:
       {{- include "authmesh.valkey.selector" . | nindent 6 }}
-  policyTypes: [Ingress{{ if include "authmesh.restrictsEgress" . }}, Egress{{ end }}]
+  policyTypes: [Ingress{{ if .Values.networkPolicy.restrictEgress }}, Egress{{ end }}]
   ingress:
     - ports:
         - port: 6379
@@ -260,7 +260,7 @@ spec:
         - podSelector:
             matchLabels:
               {{- include "authmesh.valkey.selector" . | nindent 14 }}
-  {{- if include "authmesh.restrictsEgress" . }}
+  {{- if .Values.networkPolicy.restrictEgress }}
   egress:
     {{- include "authmesh.names" . | nindent 4 }}
     - ports:
