@@ -93,6 +93,10 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         (json!({"typ": ["at jwt"]}), false),
         (json!({"leeway": "5m"}), true),
         (json!({"leeway": "6m"}), false),
+        (json!({"leeway": "4.5m30s"}), true),
+        (json!({"leeway": "0h5m1s"}), false),
+        (json!({"leeway": "0.0001s"}), false),
+        (json!({"max_token_lifetime": "5M"}), false),
         (json!({"max_token_lifetime": "10s"}), false),
         (json!({"required_claims": ["a\u{7}"]}), false),
         (
@@ -309,6 +313,9 @@ pub(crate) fn cases() -> Vec<(Value, bool)> {
         merge(&mut tokens, more);
         let secret = json!([{"name": "idp", "secretName": "idp"}]);
         add(good, json!({"config": {"tokens": tokens}, "secretFiles": secret}));
+    }
+    for (size, good) in [("1.5GiB", true), ("2MB", true), ("1MB", false), ("64M", false)] {
+        add(good, json!({"config": {"cache": {"verdict_bytes": size}}}));
     }
     for (expiry_warning, good) in [("365d", true), ("366d", false)] {
         let config = json!({"tls": {"expiry_warning": expiry_warning}});

@@ -119,9 +119,14 @@ is made from `authmesh config settings`.
 
 {{/* A duration in milliseconds, a size in bytes, a number as it is; nothing where the text is none of them. */}}
 {{- define "authmesh.amount" -}}
-{{- if regexMatch "^[0-9]{1,20}(ms|s|m|h|d|B|KiB|MiB|GiB)?$" . -}}
-{{- $units := dict "" 1 "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "d" 86400000 "B" 1 "KiB" 1024 "MiB" 1048576 "GiB" 1073741824 -}}
-{{- mulf (regexFind "^[0-9]+" .) (get $units (regexReplaceAll "^[0-9]+" . "")) | printf "%.0f" -}}
+{{- $duration := "([0-9]+(ms|(\\.[0-9]{1,3})?s|(\\.[0-9]{1,2})?[mhd]) ?)+" -}}
+{{- if and (le (len .) 20) (regexMatch (printf "^(%s|[0-9]+|[0-9]+(\\.[0-9]+)? ?([KMG]i|[kKMG])?B)$" $duration) .) -}}
+{{- $units := dict "" 1 "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "d" 86400000 "B" 1 "KiB" 1024 "MiB" 1048576 "GiB" 1073741824 "kB" 1000 "KB" 1000 "MB" 1000000 "GB" 1000000000 -}}
+{{- $sum := 0.0 -}}
+{{- range regexFindAll "[0-9.]+[a-zA-Z]*" (nospace .) -1 -}}
+{{- $sum = addf $sum (mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[a-zA-Z]*$" .))) -}}
+{{- end -}}
+{{- printf "%.0f" (floor $sum) -}}
 {{- end -}}
 {{- end -}}
 

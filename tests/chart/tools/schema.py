@@ -187,9 +187,9 @@ def schema_of(about):
     if kind == "share":
         return {"anyOf": [{"type": "number", "minimum": 0, "maximum": 1}, {"type": "string", "pattern": about["pattern"]}]}
     if kind == "duration":
-        return {"type": "string", "pattern": "^[0-9]+(ms|s|m|h|d)$"}
+        return {"type": "string", "pattern": r"^([0-9]+(\.[0-9]+)?(ms|s|m|h|d) ?)+$"}
     if kind == "size":
-        return {"type": "string", "pattern": "^[0-9]+(B|KiB|MiB|GiB)$"}
+        return {"type": "string", "pattern": r"^[0-9]+(\.[0-9]+)? ?([KMG]i|[kKMG])?B$"}
     # The templates check texts, because their errors are easier to understand and contain no secrets.
     return {"type": "string"}
 

@@ -1,45 +1,40 @@
-//! Parses and formats durations and sizes, which are whole numbers with a unit.
+//! Parses and formats durations and sizes. An error continues a sentence that begins with the name of the setting.
+//!
+//! The errors of `humantime` and `bytesize` repeat the input, which may be a misplaced secret, so they are replaced.
 
 use std::time::Duration;
 
-/// Each unit with its length in milliseconds.
+/// `humantime` panics if a sum is exactly 2^64 s, which takes a longer string.
+const MAX_DURATION_BYTES: usize = 20;
+/// Each unit that is printed, with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-/// Days are parsed but never printed, so that earlier versions can read a printed configuration.
-const DAY: (&str, u64) = ("d", 86_400_000);
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
-/// Parses `30s`, `5m`, `2h`, `7d`, `500ms`. The error continues a sentence that begins with the name of the setting.
+/// Parses a whole number of milliseconds, such as `30s`, `1h30m`, `1.5h` or `7d`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (number, unit) = split_unit(text, "a duration such as \"30s\"")?;
-    if unit.is_empty() {
-        return Err(missing_duration_unit(number));
+    if text.len() > MAX_DURATION_BYTES {
+        return Err(format!(
+            "is longer than {MAX_DURATION_BYTES} bytes: use a duration such as \"30s\""
+        ));
     }
-    let millis = DURATION_UNITS
-        .iter()
-        .chain([&DAY])
-        .find(|(name, _)| *name == unit)
-        .map(|(_, millis)| *millis)
-        .ok_or("is not a whole number with one of the units ms, s, m, h, d, such as \"30s\", \"90m\" or \"7d\"")?;
-    multiply(number, millis).map(Duration::from_millis)
+    match humantime::parse_duration(text) {
+        Ok(_) if text.contains('M') => Err("has the unit M, which means months: use m for minutes".into()),
+        Ok(duration) if duration.subsec_nanos().is_multiple_of(1_000_000) => Ok(duration),
+        Ok(_) | Err(humantime::DurationError::NumberOverflow) => Err("is too large or too precise".into()),
+        Err(_) if text.parse::<u64>().is_ok() => Err(missing_duration_unit(text)),
+        Err(_) => Err("is not a duration such as \"30s\", \"1h30m\" or \"1.5h\" (units: ms, s, m, h, d)".into()),
+    }
 }
 
-/// Parses `64MiB`, `16KiB`. The result is in bytes. The error continues a sentence that begins with the name of the
-/// setting.
+/// Parses a size, such as `64MiB`, `1.5GiB` or `500MB`. The result is in bytes.
 pub fn parse_size(text: &str) -> Result<u64, String> {
-    let (number, unit) = split_unit(text, "a size such as \"64MiB\"")?;
-    if unit.is_empty() {
-        return Err(missing_size_unit(number));
+    if text.parse::<u64>().is_ok() {
+        return Err(missing_size_unit(text));
     }
-    let bytes = SIZE_UNITS
-        .iter()
-        .find(|(name, _)| *name == unit)
-        .map(|(_, bytes)| *bytes)
-        .ok_or_else(|| {
-            "is not a whole number with one of the units B, KiB, MiB, GiB (1 KiB is 1,024 bytes), such as \
-             \"16KiB\" or \"64MiB\""
-                .to_owned()
-        })?;
-    multiply(number, bytes)
+    // `64M` means 64 MiB to Docker, and 64 MB to Kubernetes.
+    let size = bytesize::ParseOptions::default().reject_short_units().parse(text);
+    size.map(|size| size.as_u64())
+        .map_err(|_| "is not a size such as \"64MiB\" or \"1.5GiB\" (units: B, KiB, MiB, GiB, kB, MB, GB)".into())
 }
 
 pub fn missing_duration_unit(number: &str) -> String {
@@ -49,7 +44,7 @@ pub fn missing_duration_unit(number: &str) -> String {
 
 pub fn missing_size_unit(number: &str) -> String {
     let number = short_number_or(number, "64");
-    format!("has no unit: use \"{number}MiB\" for mebibytes (units: B, KiB, MiB, GiB)")
+    format!("has no unit: use \"{number}MiB\" for mebibytes (units: B, KiB, MiB, GiB, kB, MB, GB)")
 }
 
 /// Repeats only short numbers in messages, because a long one may be a PIN or part of a key.
@@ -70,7 +65,7 @@ pub fn format_duration(duration: Duration) -> String {
     format_amount(millis, &DURATION_UNITS)
 }
 
-/// Formats a size in the largest unit that gives a whole number. Parsing it returns the same value.
+/// Formats a size in the largest unit that gives a whole number. `bytesize` would round it.
 pub fn format_size(bytes: u64) -> String {
     if bytes == 0 {
         return "0B".to_owned();
@@ -85,26 +80,6 @@ fn format_amount(amount: u128, units: &[(&str, u64)]) -> String {
         .map_or_else(String::new, |(name, factor)| {
             format!("{}{name}", amount / u128::from(*factor))
         })
-}
-
-/// Splits `30s` into `30` and `s`. `expected` describes a valid value for the error message.
-fn split_unit<'a>(text: &'a str, expected: &str) -> Result<(&'a str, &'a str), String> {
-    if text.is_empty() {
-        return Err(format!("is empty: use {expected}"));
-    }
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    if digits == 0 {
-        return Err(format!("does not begin with a number: use {expected}"));
-    }
-    Ok(text.split_at(digits))
-}
-
-fn multiply(number: &str, factor: u64) -> Result<u64, String> {
-    number
-        .parse::<u64>()
-        .ok()
-        .and_then(|number| number.checked_mul(factor))
-        .ok_or_else(|| "is too large".to_owned())
 }
 
 #[cfg(test)]
@@ -126,7 +101,6 @@ mod tests {
         }
         assert_eq!(format_duration(Duration::from_secs(90)), "90s");
         assert_eq!(format_duration(Duration::from_secs(3600)), "1h");
-        assert_eq!(parse_duration("7d").map(format_duration).as_deref(), Ok("168h"));
     }
 
     #[test]
@@ -144,30 +118,32 @@ mod tests {
     }
 
     #[test]
-    fn errors_show_a_correct_value() {
+    fn other_spellings_have_their_usual_meaning() {
+        for (text, printed) in [("1h0m0s", "1h"), ("1h 30m", "90m"), ("1.5s", "1500ms"), ("7d", "168h")] {
+            assert_eq!(parse_duration(text).map(format_duration).as_deref(), Ok(printed));
+        }
+        assert_eq!(parse_size("1.5GiB"), Ok(1536 << 20));
+        assert_eq!(parse_size("64MB"), Ok(64_000_000));
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
         for (text, part) in [
-            ("", "is empty"),
+            ("", "is not a duration"),
             ("30", "has no unit: use \"30s\""),
             ("123456", "use \"30s\""),
-            ("7days", "\"7d\""),
-            ("1h30m", "a whole number"),
-            ("1.5s", "a whole number"),
-            ("-5s", "does not begin with a number"),
-            ("5 s", "a whole number"),
-            ("5S", "a whole number"),
-            ("99999999999999999999s", "too large"),
-            ("18446744073709551615h", "too large"),
+            ("1h30", "is not a duration"),
+            ("1,5s", "is not a duration"),
+            ("-5s", "is not a duration"),
+            ("5M", "means months"),
+            ("500us", "too precise"),
+            ("9999999999999999999h", "too large"),
+            ("18446744073709551615s1000ms", "longer than 20 bytes"),
         ] {
             let error = parse_duration(text).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");
         }
-        for (text, part) in [
-            ("", "is empty"),
-            ("64", "use \"64MiB\""),
-            ("64MB", "1 KiB is 1,024 bytes"),
-            ("64mib", "KiB"),
-            ("18446744073709551615KiB", "too large"),
-        ] {
+        for (text, part) in [("", "is not a size"), ("64", "use \"64MiB\""), ("64M", "is not a size")] {
             let error = parse_size(text).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");
         }

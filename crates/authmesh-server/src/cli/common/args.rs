@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 
 use super::io::Failure;
+use crate::config::parse_duration;
 
 /// The environment variable with the path of the configuration file. An argument overrides it.
 pub(crate) const CONFIG_VARIABLE: &str = "AUTHMESH_CONFIG";
 /// The environment variable with the default of `--state-dir`.
 pub(crate) const STATE_DIR_VARIABLE: &str = "AUTHMESH_STATE_DIR";
 
-const SECONDS_PER_UNIT: [(&str, u64); 3] = [("h", 3_600), ("m", 60), ("s", 1)];
 const SECONDS_PER_DAY: u64 = 86_400;
 
 const TOKEN_IN_ARGUMENT: &str = "the token is read from standard input, never from an argument: it would be visible in the process list. Pass \
@@ -71,40 +71,20 @@ pub(crate) fn cache_duration(text: &str) -> Result<Duration, String> {
     bounded_duration(text, Duration::from_secs(1), Duration::from_secs(86_400), "1s to 24h")
 }
 
-/// Parses a duration that may also be in days, such as `90d`.
-pub(crate) fn long_duration(text: &str) -> Result<Duration, String> {
-    let parsed = match text.strip_suffix('d') {
-        Some(days) => seconds(days, SECONDS_PER_DAY),
-        None => duration(text),
-    };
-    parsed.ok_or_else(|| "use a whole number with one of the units d, h, m, s, such as 90d".to_owned())
+/// Parses a duration as in the configuration, but only whole seconds, which the admin API takes.
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    match parse_duration(text) {
+        Ok(duration) if duration.subsec_nanos() == 0 => Ok(duration),
+        Ok(_) => Err("the duration must be a whole number of seconds".to_owned()),
+        Err(reason) => Err(format!("the value {reason}")),
+    }
 }
 
 /// `limits` states `min` and `max` in words, for the error message.
 fn bounded_duration(text: &str, min: Duration, max: Duration, limits: &str) -> Result<Duration, String> {
-    match duration(text) {
-        Some(duration) if (min..=max).contains(&duration) => Ok(duration),
-        Some(_) => Err(format!("the duration must be {limits}")),
-        None => Err(format!(
-            "use a whole number with one of the units s, m, h, such as 30s (allowed: {limits})"
-        )),
-    }
-}
-
-/// Parses `30s`, `5m` or `2h`, as in the configuration but without fractions of a second.
-fn duration(text: &str) -> Option<Duration> {
-    let (unit, unit_seconds) = SECONDS_PER_UNIT.iter().find(|(unit, _)| text.ends_with(unit))?;
-    seconds(text.strip_suffix(unit)?, *unit_seconds)
-}
-
-/// Parses a whole number of units, each of which lasts `unit_seconds`.
-fn seconds(number: &str, unit_seconds: u64) -> Option<Duration> {
-    // `parse` would accept a sign.
-    if !number.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    let seconds = number.parse::<u64>().ok()?.checked_mul(unit_seconds)?;
-    Some(Duration::from_secs(seconds))
+    Some(duration(text)?)
+        .filter(|duration| (min..=max).contains(duration))
+        .ok_or_else(|| format!("the duration must be {limits}"))
 }
 
 #[cfg(test)]
@@ -112,25 +92,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_a_number_and_a_unit() {
-        for (text, seconds) in [("0s", 0), ("30s", 30), ("5m", 300), ("2h", 7_200)] {
-            assert_eq!(duration(text), Some(Duration::from_secs(seconds)), "{text}");
-        }
-        for text in [
-            "",
-            "s",
-            "30",
-            "+1s",
-            "-1s",
-            "1.5h",
-            "1h30m",
-            "5 s",
-            "5S",
-            "99999999999999999999s",
-            "9999999999999999999h",
-        ] {
-            assert_eq!(duration(text), None, "{text:?}");
-        }
+    fn durations_are_whole_seconds() {
+        assert_eq!(duration("1.5m"), Ok(Duration::from_secs(90)));
+        assert!(duration("1.5s").unwrap_err().contains("whole number of seconds"));
     }
 
     #[test]

@@ -33,6 +33,8 @@ url = "rediss://redis.example.com:6379"
 bind = "0.0.0.0:7946"
 ```
 
+Write durations as `500ms`, `30s`, `1h30m`, `1.5h` or `7d`. Write sizes as `64MiB`, `1.5GiB` or `500MB`. 1 MiB is 1,048,576 bytes, and 1 MB is 1,000,000 bytes.
+
 | command | purpose |
 | --- | --- |
 | `authmesh config default` | Prints this reference as a commented configuration file. |

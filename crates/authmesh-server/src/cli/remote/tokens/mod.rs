@@ -77,7 +77,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "TEXT")]
     label: Option<String>,
     /// Lifetime of the key, such as 90d [default: no expiry]
-    #[arg(long, value_name = "TIME", value_parser = args::long_duration)]
+    #[arg(long, value_name = "TIME", value_parser = args::duration)]
     lifetime: Option<Duration>,
     #[command(flatten)]
     client: ClientArgs,
@@ -93,7 +93,7 @@ pub(crate) struct TokensListArgs {
     owner: Option<String>,
     /// List only valid tokens that have not been used for this long, such as 90d. Without --owner, this scans the whole
     /// table
-    #[arg(long, value_name = "TIME", value_parser = args::long_duration)]
+    #[arg(long, value_name = "TIME", value_parser = args::duration)]
     unused: Option<Duration>,
     /// Maximum number of tokens to list, 1 to 100000
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u64).range(1..=MAX_LISTED))]

@@ -44,12 +44,13 @@ pub(crate) fn parse_cache_memory(text: &str) -> Result<CacheMemory, String> {
     if text == "auto" {
         return Ok(CacheMemory::Auto);
     }
-    let bytes = units::parse_size(text)?;
-    let has_allowed_unit = text.ends_with("MiB") || text.ends_with("GiB");
-    if !has_allowed_unit || !(1 << 20..=64 << 30).contains(&bytes) {
-        return Err("is not between 1MiB and 64GiB, in one of these units".into());
-    }
-    Ok(CacheMemory::Bytes(bytes))
+    // The chart checks the range with a pattern, which other spellings would defeat.
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit());
+    units::parse_size(text)
+        .ok()
+        .filter(|bytes| matches!(unit, "MiB" | "GiB") && (1 << 20..=64 << 30).contains(bytes))
+        .map(CacheMemory::Bytes)
+        .ok_or_else(|| "is neither \"auto\" nor a whole number of MiB or GiB from 1MiB to 64GiB".into())
 }
 
 /// The sections that have the setting `listen`.
