@@ -64,8 +64,7 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     let mut suite = tools.program(workspace, workspace.target().join(profile).join("chaos"));
     suite.env("AUTHMESH_BIN", workspace.target().join("release/authmesh"));
     if runs_scenarios && options.has_flag("--all") && std::env::var_os(PREVIOUS_VARIABLE).is_none() {
-        let release = previous::last_release(workspace, &tools)?;
-        let server = previous::build_server(workspace, &tools, &release, Profile::Release)?;
+        let server = previous::build_last_release(workspace, &tools, Profile::Release)?;
         suite.env(PREVIOUS_VARIABLE, server);
     }
 

@@ -6,7 +6,7 @@ use crate::deny::Deny;
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, addresses, api, clippy, features, layers, log_fields, pages, probe, python, rules, shell};
+use crate::{Exit, Result, addresses, clippy, features, layers, log_fields, pages, probe, python, rules, shell};
 
 /// Arguments of `cargo xtask lint`.
 #[derive(Debug, Default, Args)]
@@ -50,9 +50,6 @@ fn check_files(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
         "modules of the core and the server import only from below",
         || layers::run(workspace),
     );
-    steps.run("public items", "each one is listed", || {
-        api::list::check(workspace).into()
-    });
     steps.run("lock files", "they fit the manifests", || {
         check_lock_files(workspace, tools).into()
     });

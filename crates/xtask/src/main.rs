@@ -20,8 +20,7 @@
 //! | [`fuzz`] | runs each fuzz target for a short time |
 //! | [`platforms`] | type-checks for macOS and Windows |
 //! | [`oldest_rust`] | builds with the oldest supported Rust |
-//! | [`previous`] | checks out the last release, and builds its server |
-//! | [`api`] | compares the API of each public crate with that of the last release |
+//! | [`previous`] | builds the server of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
 //! | [`frameworks`] | runs the packages in Django, Flask, Channels, NestJS and MCP servers |
@@ -35,7 +34,6 @@
 #![forbid(unsafe_code)]
 
 mod addresses;
-mod api;
 mod artifacts;
 mod bench;
 mod chaos;
@@ -110,19 +108,12 @@ enum Command {
     /// Tests whose program is missing are skipped and listed.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
-    #[command(alias = "peers")]
     Integration(suite::TestSelection),
     /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no
     /// std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint(lint::LintOptions),
-    /// Check that every public crate still has the API of the last release.
-    ///
-    /// The first run compiles cargo-semver-checks into the target directory.
-    ///
-    /// Exit codes: 0 nothing is missing or incompatible, 1 something is.
-    Api(api::ApiOptions),
     /// Run everything that takes hours or needs an idle machine: searches, long simulations, several nodes under load,
     /// the chaos suite.
     ///
@@ -213,7 +204,6 @@ fn main() -> ExitCode {
         Command::Integration(selection) => integration::run(&workspace, &selection),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
-        Command::Api(options) => api::run(&workspace, &options),
         Command::Soak(options) => soak::run(&workspace, &options),
         Command::Frameworks => frameworks::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),

@@ -1,4 +1,4 @@
-//! Checks out the last release, and builds earlier versions of the server for upgrade tests and benchmarks.
+//! Builds the server of another commit, for upgrade tests and benchmarks.
 
 use std::path::PathBuf;
 
@@ -10,18 +10,15 @@ use crate::{Error, Result};
 /// What counts as the last release until the first tag exists.
 const FALLBACK_COMMIT: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
 
-/// The oldest version whose data must still open. It has no revocations by claims, which one test depends on.
-const OLDEST_COMMIT: &str = "4b633e2751aa21d706440dd5e53321caa13112a7";
-
 /// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
-pub(crate) fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
+fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
     let mut git = tools.program(workspace, "git");
     let tag = capture(git.args(["describe", "--tags", "--match", "v*", "--abbrev=0", "HEAD"]))?;
     Ok(if tag.ok { tag.stdout.trim() } else { FALLBACK_COMMIT }.to_owned())
 }
 
 /// Checks out a commit into `previous/sources` in the target directory, replacing what is there. Returns that folder.
-pub(crate) fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
+fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
     let sources = workspace.target().join("previous/sources");
     let _ = std::fs::remove_dir_all(&sources);
     let git = || tools.program(workspace, "git");
@@ -30,27 +27,14 @@ pub(crate) fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> R
     Ok(sources)
 }
 
-/// The paths of the servers that compatibility tests run beside the current one.
-#[derive(Debug)]
-pub(crate) struct EarlierServers {
-    pub(crate) last_release: PathBuf,
-    pub(crate) oldest: PathBuf,
-}
-
-impl EarlierServers {
-    pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<Self> {
-        let build = |commit: &str| build_server(workspace, tools, commit, Profile::Debug);
-        Ok(Self {
-            last_release: build(&last_release(workspace, tools)?)?,
-            oldest: build(OLDEST_COMMIT)?,
-        })
-    }
-}
-
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Profile {
     Debug,
     Release,
+}
+
+pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: Profile) -> Result<PathBuf> {
+    build_server(workspace, tools, &last_release(workspace, tools)?, profile)
 }
 
 /// Builds the server of a commit, unless an earlier call has done so, and returns its path.

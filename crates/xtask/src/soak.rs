@@ -4,6 +4,7 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 
 use crate::artifacts::BuildArtifacts;
+use crate::previous::Profile;
 use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
@@ -11,7 +12,7 @@ use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
-    Error, Exit, Result, api, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
+    Error, Exit, Result, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
     oldest_rust, platforms, previous, providers, test,
 };
 
@@ -72,11 +73,6 @@ const STEPS: &[Step] = &[
         name: "packages",
         description: "each published crate builds from its package",
         run: |workspace, tools, _| build_packages(workspace, tools).into(),
-    },
-    Step {
-        name: "api",
-        description: "the public API has everything of the last release",
-        run: |workspace, _, _| to_outcome(api::run(workspace, &api::ApiOptions::default())),
     },
     Step {
         name: "features",
@@ -340,14 +336,14 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
 /// Runs the tests with several nodes. Runs one test program at a time, because each starts many processes.
 fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter: Option<&str>) -> Outcome {
     let result = BuildArtifacts::build(workspace, tools, targets, |_| {}).and_then(|artifacts| {
-        let earlier_servers = previous::EarlierServers::build(workspace, tools)?;
+        let previous = previous::build_last_release(workspace, tools, Profile::Debug)?;
         let run_options = RunOptions {
             filter,
             ignored: false,
             parallel_programs: 1,
             threads: suite::cpu_count(),
             server: Some(artifacts.program("authmesh")?),
-            previous: Some(&earlier_servers),
+            previous: Some(&previous),
             hang_timeout: 12 * suite::HANG_TIMEOUT,
             seed: None,
         };

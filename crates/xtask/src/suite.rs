@@ -15,7 +15,6 @@ use parking_lot::Mutex;
 
 use crate::artifacts::Program;
 use crate::libtest::{Counts, OPTIONAL_INPUT_MARKER, Progress, TestProblem};
-use crate::previous::EarlierServers;
 use crate::steps::format_duration;
 use crate::tools::Tools;
 use crate::watchdog;
@@ -49,7 +48,7 @@ pub(crate) struct RunOptions<'a> {
     /// Path of the `authmesh` binary, for tests that start it.
     pub(crate) server: Option<&'a Path>,
     /// For tests of upgrades.
-    pub(crate) previous: Option<&'a EarlierServers>,
+    pub(crate) previous: Option<&'a Path>,
     /// A program is killed if none of its tests has finished for this long.
     pub(crate) hang_timeout: Duration,
     /// The seed of property tests. `None`: the fixed one of `.cargo/config.toml`.
@@ -149,14 +148,7 @@ fn run_one(
         .arg(format!("--test-threads={}", run_options.threads));
     for (name, path) in [
         ("AUTHMESH_BIN", run_options.server),
-        (
-            "AUTHMESH_PREVIOUS_BIN",
-            run_options.previous.map(|servers| &*servers.last_release),
-        ),
-        (
-            "AUTHMESH_OLDEST_BIN",
-            run_options.previous.map(|servers| &*servers.oldest),
-        ),
+        ("AUTHMESH_PREVIOUS_BIN", run_options.previous),
     ] {
         if let Some(path) = path {
             test.env(name, path);

@@ -32,9 +32,6 @@ pub(crate) struct TestOptions {
     /// Run the property tests with this seed instead of the fixed one.
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Has no effect. The first release documents it, so scripts may pass it.
-    #[arg(long, hide = true)]
-    fast: bool,
 }
 
 impl TestOptions {
@@ -53,7 +50,6 @@ impl TestOptions {
             only_rust: true,
             install_all: false,
             seed: Some(seed),
-            fast: false,
         }
     }
 

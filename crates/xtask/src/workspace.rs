@@ -49,10 +49,6 @@ impl Workspace {
     pub(crate) fn find() -> Result<Self> {
         // Set by `cargo run`. Selects the checkout that this program was built from, whatever the current directory is.
         let folder = std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(|| ".".into());
-        Self::containing(Path::new(&folder))
-    }
-
-    pub(crate) fn containing(folder: &Path) -> Result<Self> {
         let mut command = shell::cargo();
         command
             .current_dir(folder)
@@ -80,23 +76,6 @@ impl Workspace {
     /// Directory for tools that only this checkout uses.
     pub(crate) fn tools(&self) -> PathBuf {
         self.target_directory.join("tools")
-    }
-
-    /// The names of the published packages that have a library.
-    pub(crate) fn public_crates(&self) -> Vec<&str> {
-        let is_library = |target: &Target| {
-            target
-                .kind
-                .iter()
-                .any(|kind| kind.ends_with("lib") || kind == "proc-macro")
-        };
-        let public = self
-            .packages
-            .iter()
-            .filter(|package| package.is_published() && package.targets.iter().any(is_library));
-        let names = public.map(|package| package.name.as_str());
-        // The server's library serves only its binary and the fuzz targets.
-        names.filter(|name| *name != "authmesh-server").collect()
     }
 
     pub(crate) fn unpublished_packages(&self) -> impl Iterator<Item = &str> {
@@ -150,9 +129,8 @@ mod tests {
     }
 
     #[test]
-    fn every_published_library_is_public() {
+    fn packages_without_a_registry_are_unpublished() {
         let workspace = Workspace::parse(METADATA).unwrap();
-        assert_eq!(workspace.public_crates(), ["b"]);
         assert!(workspace.unpublished_packages().eq(["c"]));
     }
 
