@@ -62,5 +62,5 @@ jobs:
       - name: Start nodes, and revoke tokens through a package
         run: npm test -- test/cluster.test.mjs
         working-directory: clients/node
-      # Tests that need Linux are skipped and listed.
+      # Tests that need Linux are ignored.
       - run: cargo xtask test

@@ -1,5 +1,5 @@
 //! The examples of RFC 7520, RFC 8037 and RFC 7797, through the public API alone. They are not part of the project: the
-//! test is skipped unless [`FOLDER_VARIABLE`] names a folder that has them.
+//! test reads them from the folder in [`FOLDER_VARIABLE`].
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 use std::path::{Path, PathBuf};
 
@@ -80,10 +80,10 @@ fn tokens(output: &Value) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs JOSE_COOKBOOK_DIR"]
 fn rfc_examples_are_accepted_or_refused_for_a_reason() {
     let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
-        // The message of `authmesh_test_support::tools::missing_input`, which makes this a skipped test.
-        panic!("cannot run here: optional input: {FOLDER_VARIABLE} is not set");
+        panic!("{FOLDER_VARIABLE} is not set");
     };
     let entries = std::fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.unwrap().path()).collect();

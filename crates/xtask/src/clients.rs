@@ -1,14 +1,12 @@
 //! Runs the tests of the packages for Python, Node.js and Go, with the usual command of each language.
 
 use std::process::Command;
-use std::time::Instant;
 
-use crate::libtest::Counts;
+use crate::Result;
 use crate::shell::{self, capture};
-use crate::steps::{Outcome, format_duration};
+use crate::steps::{Outcome, Steps};
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Result, suite};
 
 struct Client {
     folder: &'static str,
@@ -66,26 +64,17 @@ impl Client {
                 return Ok(Outcome::Skipped(output.stderr.trim().to_owned()));
             }
         }
-        let output = capture(self.test_command(workspace, tools).env("AUTHMESH_QUICK", "1"))?;
-        Ok(match output.ok {
-            true => Outcome::Passed,
-            false => Outcome::Failed(output.stdout + &output.stderr),
-        })
+        Ok(shell::run(self.test_command(workspace, tools).env("AUTHMESH_QUICK", "1")).into())
     }
 }
 
-/// Runs the tests that need no node. Each package counts as one test, which is skipped if its language is missing.
-pub(crate) fn run_quick_tests(workspace: &Workspace, tools: &Tools) -> Counts {
-    let mut counts = Counts::default();
+/// Runs the tests that need no node. Each package is one step, which is skipped if its language is missing.
+pub(crate) fn run_quick_tests(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
     for client in [PYTHON, NODE, GO] {
-        suite::print_line(&format!("running: {}", client.folder));
-        let started = Instant::now();
-        let outcome = client.run_quick_tests(workspace, tools).unwrap_or_else(Outcome::from);
-        let time = format_duration(started.elapsed());
-        suite::print_line(&format!("{:<36} {} in {time}", client.folder, outcome.label()));
-        counts.add_check(client.folder, outcome);
+        steps.run(client.folder, "the tests that need no node", || {
+            client.run_quick_tests(workspace, tools).unwrap_or_else(Outcome::from)
+        });
     }
-    counts
 }
 
 /// Runs all tests with the oldest and the newest Python and Node.js. A failed run does not stop the others.

@@ -3,34 +3,30 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::artifacts::BuildArtifacts;
+use crate::machine::cpu_count;
 use crate::tools::{Tools, make_dir};
 use crate::workspace::Workspace;
 use crate::{Error, Result, shell};
 
 /// With `--workspace`, cargo reuses the builds of the other test commands.
-const TARGETS: [&str; 4] = ["--workspace", "--bin=authmesh", "--bin=authmesh-dist", "--test=soak"];
-const TEST_PROGRAM: &str = "release/soak";
+const TESTS: [&str; 2] = ["--workspace", "--test=soak"];
 
 pub(crate) fn test(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let folder = workspace.target().join("containers");
     let static_server = build_static_server(workspace, tools, &folder)?;
     // This also puts the usual server back in its place.
-    let artifacts = BuildArtifacts::build(workspace, tools, &TARGETS, |_| {})?;
+    let programs = ["--bin=authmesh", "--bin=authmesh-dist"];
+    shell::run(tools.cargo_build(workspace).args(TESTS).args(programs))?;
 
     let packages = folder.join("packages");
-    let mut dist = tools.program(workspace, artifacts.program("authmesh-dist")?);
+    let mut dist = tools.program(workspace, workspace.debug_program("authmesh-dist"));
     shell::run(dist.arg("--program").arg(static_server).arg("--out").arg(&packages))?;
 
-    let tests = artifacts
-        .tests()
-        .find(|program| program.name == TEST_PROGRAM)
-        .ok_or_else(|| Error(format!("cargo did not build the tests {TEST_PROGRAM}")))?;
     shell::run(
         tools
-            .program_in(&tests.folder, &tests.path)
+            .cargo_test(workspace, &TESTS, cpu_count())
             .arg("containers::")
-            .env("AUTHMESH_BIN", artifacts.program("authmesh")?)
+            .env("AUTHMESH_BIN", workspace.debug_program("authmesh"))
             .env("AUTHMESH_DIST", packages),
     )
 }
@@ -46,7 +42,7 @@ fn build_static_server(workspace: &Workspace, tools: &Tools, folder: &Path) -> R
     )?;
 
     make_dir(folder)?;
-    let built = workspace.target().join("debug/authmesh");
+    let built = workspace.debug_program("authmesh");
     let copy = folder.join("authmesh");
     fs::copy(&built, &copy).map_err(|error| Error(format!("could not copy {}: {error}", built.display())))?;
     Ok(copy)

@@ -6,7 +6,6 @@
 use std::fs;
 use std::path::Path;
 
-use crate::artifacts::BuildArtifacts;
 use crate::shell::{CommandOutput, capture};
 use crate::steps::Outcome;
 use crate::tools::Tools;
@@ -21,17 +20,14 @@ const COUNTED_FUNCTION: &str = "hit_probe::counted_hits";
 /// Instructions per hit, by the name of the measurement.
 type InstructionCounts = Vec<(String, u64)>;
 
-/// Compares the instructions per hit with the limits. `bins` must contain both probe programs and the server.
-pub(crate) fn run(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Outcome {
+/// Compares the instructions per hit with the limits. Both probe programs and the server must be built.
+pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
     if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
         return Outcome::Skipped("the limits apply to Linux on x86-64 only".into());
     }
     let outcome = read_limits(workspace.root()).and_then(|limits| {
-        let mut counts = vec![(
-            "hit".to_owned(),
-            count_l1_hit(workspace, tools, bins.program("hit-probe")?)?,
-        )];
-        counts.extend(count_endpoint_hits(workspace, tools, bins)?);
+        let mut counts = vec![("hit".to_owned(), count_l1_hit(workspace, tools)?)];
+        counts.extend(count_endpoint_hits(workspace, tools)?);
         for (name, count) in &counts {
             println!("    {count} instructions for {name}");
         }
@@ -64,11 +60,11 @@ fn compare_with_limits(counts: &InstructionCounts, limits: &InstructionCounts) -
     ))
 }
 
-fn count_endpoint_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifacts) -> Result<InstructionCounts> {
-    let mut probe = tools.program(workspace, bins.program("endpoint-probe")?);
+fn count_endpoint_hits(workspace: &Workspace, tools: &Tools) -> Result<InstructionCounts> {
+    let mut probe = tools.program(workspace, workspace.debug_program("endpoint-probe"));
     probe
         .current_dir(workspace.target())
-        .env("AUTHMESH_BIN", bins.program("authmesh")?);
+        .env("AUTHMESH_BIN", workspace.debug_program("authmesh"));
     let CommandOutput { ok, stdout, stderr } = capture(&mut probe)?;
     match parse_counts(&stdout) {
         Some(counts) if ok => Ok(counts),
@@ -76,14 +72,14 @@ fn count_endpoint_hits(workspace: &Workspace, tools: &Tools, bins: &BuildArtifac
     }
 }
 
-fn count_l1_hit(workspace: &Workspace, tools: &Tools, probe: &Path) -> Result<u64> {
+fn count_l1_hit(workspace: &Workspace, tools: &Tools) -> Result<u64> {
     let out = workspace.target().join("callgrind.hit.out");
     let mut valgrind = tools.program(workspace, "valgrind");
     valgrind
         .args(["--tool=callgrind", "--quiet"])
         .arg(format!("--toggle-collect={COUNTED_FUNCTION}"))
         .arg(format!("--callgrind-out-file={}", out.display()))
-        .arg(probe)
+        .arg(workspace.debug_program("hit-probe"))
         .arg(MEASURED_HITS.to_string());
     let output = capture(&mut valgrind)?;
     if !output.ok {

@@ -1,86 +1,112 @@
 //! `cargo xtask integration`: runs the tests that need external programs such as nginx, and counts the CPU instructions
 //! of a cache hit.
 
-use std::cmp::Reverse;
-use std::panic::resume_unwind;
-use std::sync::mpsc;
-use std::time::Instant;
-use std::{iter, thread};
+use std::process::Command;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
 
-use crate::artifacts::{BuildArtifacts, Program};
-use crate::steps::Outcome;
-use crate::suite::{self, RunOptions, TestSelection};
-use crate::times::Times;
+use clap::Args;
+
+use crate::machine::cpu_count;
+use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, instructions};
+use crate::{Exit, Result, instructions, shell};
 
-/// Cargo's arguments. `--workspace` makes it use the same features as `cargo xtask test`, so both share their builds.
+/// Arguments of `cargo xtask integration`.
+#[derive(Debug, Args)]
+pub(crate) struct IntegrationOptions {
+    /// Run only tests whose name contains EXPR.
+    #[arg(long, value_name = "EXPR")]
+    filter: Option<String>,
+    /// Compile with clippy, to reuse the build of `cargo xtask test --clippy`.
+    #[arg(long)]
+    clippy: bool,
+}
+
+/// With these, cargo uses the same features as `cargo xtask test`, so both share their builds.
+const PACKAGES: [&str; 2] = ["--workspace", "--exclude=authmesh-chaos"];
+
 /// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
 /// `hit-probe` directly in L1, and `endpoint-probe` through the server's endpoints.
-pub(crate) const TARGETS: [&str; 11] = [
-    "--workspace",
-    "--exclude",
-    "authmesh-chaos",
-    "--bin=authmesh",
-    "--bin=authmesh-dist",
-    "--bin=harness-parent",
-    "--test=integration*",
-    "--test=allocations",
-    "--test=weights",
-    "--bin=hit-probe",
-    "--bin=endpoint-probe",
+const PROGRAMS: [&str; 5] = [
+    "authmesh",
+    "authmesh-dist",
+    "harness-parent",
+    "hit-probe",
+    "endpoint-probe",
 ];
 
-pub(crate) fn run(workspace: &Workspace, selection: &TestSelection) -> Result<Exit> {
+/// The name and the subject of each test target. The slowest come first, because two run at a time.
+const TESTS: [(&str, &str); 6] = [
+    (
+        "integration",
+        "the client libraries, the workflows and the test support",
+    ),
+    ("integration-server", "the server"),
+    ("integration-chart", "the Helm chart"),
+    ("integration-manual", "the commands of the manual"),
+    ("allocations", "the allocations of a cache hit"),
+    ("weights", "the memory of a cache entry"),
+];
+
+/// Builds the tests and the programs that they start.
+pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let mut cargo = tools.cargo_build(workspace);
+    cargo.args(PACKAGES);
+    cargo.args(PROGRAMS.map(|name| format!("--bin={name}")));
+    shell::run(cargo.args(TESTS.map(|(name, _)| format!("--test={name}"))))
+}
+
+/// `cargo test` for the test targets that match `name`. Call [`build`] first.
+pub(crate) fn cargo_test(workspace: &Workspace, tools: &Tools, name: &str, threads: usize) -> Command {
+    let mut cargo = tools.cargo_test(workspace, &[&PACKAGES[..], &["--test", name]].concat(), threads);
+    cargo.env("AUTHMESH_BIN", workspace.debug_program("authmesh"));
+    cargo
+}
+
+pub(crate) fn run(workspace: &Workspace, options: &IntegrationOptions) -> Result<Exit> {
     let mut tools = Tools::prepare(workspace, Task::Integration)?;
-    if selection.clippy {
+    if options.clippy {
         tools.compile_with_clippy(workspace)?;
     }
-    let started = Instant::now();
-    let build = BuildArtifacts::build(workspace, &tools, &TARGETS, |_| {})?;
-    let built = Instant::now();
-    let run_options = RunOptions {
-        filter: selection.filter.as_deref(),
-        ignored: false,
-        parallel_programs: 2,
-        // These tests mostly wait for other programs.
-        threads: 2 * suite::cpu_count(),
-        server: Some(build.program("authmesh")?),
-        previous: None,
-        hang_timeout: suite::HANG_TIMEOUT,
-        seed: None,
-    };
-    let mut programs: Vec<Program> = build.tests().collect();
-    // The largest program takes the longest, so it starts first.
-    programs.sort_by_key(|program| Reverse(program.path.metadata().map_or(0, |file| file.len())));
-    // The instructions are counted beside the last program, which leaves a core unused.
-    let (report_free_slot, free_slot) = mpsc::channel();
-    let queue = programs.into_iter().chain(iter::from_fn(move || {
-        let _ = report_free_slot.send(());
-        None
-    }));
-    let count_instructions = || instructions::run(workspace, &tools, &build);
-    let (counts, instructions) = thread::scope(|scope| {
-        let tests = scope.spawn(|| suite::run(&tools, queue, run_options));
-        let should_count = selection.filter.is_none() && free_slot.recv().is_ok();
-        let instructions = should_count.then(count_instructions);
-        (tests.join().unwrap_or_else(|panic| resume_unwind(panic)), instructions)
-    });
-    let mut counts = counts?;
-    if let Some(mut outcome) = instructions {
-        // Under load, a count includes more of the node's periodic work. Only a count without load may fail.
-        if matches!(outcome, Outcome::Failed(_)) {
-            outcome = count_instructions();
-        }
-        counts.add_check("instructions of a hit", outcome);
+    let mut steps = Steps::default();
+    steps.run("build", "compile the tests", || build(workspace, &tools).into());
+    if steps.any_failed() {
+        return Ok(steps.conclude("integration"));
     }
 
-    let times = Times {
-        compiling: built - started,
-        overlaps: false,
-        testing: built.elapsed(),
+    let next = AtomicUsize::new(0);
+    let first_count = OnceLock::new();
+    let run_tests = || {
+        let mut steps = Steps::default();
+        while let Some((name, subject)) = TESTS.get(next.fetch_add(1, Ordering::Relaxed)) {
+            // These tests mostly wait for other programs.
+            let mut cargo = cargo_test(workspace, &tools, name, 2 * cpu_count());
+            steps.run(name, subject, || shell::run(cargo.args(&options.filter)).into());
+        }
+        // The last test program leaves a core unused.
+        if options.filter.is_none() {
+            first_count.get_or_init(|| instructions::run(workspace, &tools));
+        }
+        steps
     };
-    times.report("integration", selection.times.as_deref())?;
-    Ok(suite::conclude("integration", &counts, !selection.no_skip))
+    thread::scope(|scope| {
+        for thread in [scope.spawn(run_tests), scope.spawn(run_tests)] {
+            steps.join(thread);
+        }
+    });
+    if let Some(outcome) = first_count.into_inner() {
+        steps.run(
+            "instructions",
+            "a cache hit stays within its limits",
+            || match outcome {
+                // Under load, a count includes more of the node's periodic work. Only a count without load may fail.
+                Outcome::Failed(_) => instructions::run(workspace, &tools),
+                outcome => outcome,
+            },
+        );
+    }
+    Ok(steps.conclude("integration"))
 }

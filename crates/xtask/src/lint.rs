@@ -29,8 +29,7 @@ pub(crate) fn run(workspace: &Workspace, options: &LintOptions) -> Result<Exit> 
             clippy::build_docs(workspace, &tools).into()
         });
     }
-    println!("\n{}", steps.summary("lint"));
-    Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+    Ok(steps.conclude("lint"))
 }
 
 fn check_files(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
@@ -114,6 +113,6 @@ fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {
     scripts.retain(|path| path.ends_with(".sh"));
     let mut shellcheck = tools.program(workspace, "shellcheck");
     // Newer versions of ShellCheck add hints about style, which must not fail a build.
-    shellcheck.args(["--severity=warning", ".cargo/runner", ".ci/run"]);
+    shellcheck.args(["--severity=warning", ".ci/run"]);
     shell::run(shellcheck.args(scripts))
 }

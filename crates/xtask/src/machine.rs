@@ -25,7 +25,7 @@ impl Machine {
     pub(crate) fn detect(root: &Path) -> Self {
         let git = |args: &[&str]| stdout_if_ok(program("git").current_dir(root).args(args));
         Self {
-            cores: thread::available_parallelism().map_or(1, usize::from),
+            cores: cpu_count(),
             cpu: cpu().unwrap_or_else(unknown),
             system: format!("{}-{}", consts::OS, consts::ARCH),
             rustc: stdout_if_ok(program("rustc").current_dir(root).arg("--version")).unwrap_or_else(unknown),
@@ -45,6 +45,10 @@ impl Machine {
             modified: Some(true),
         }
     }
+}
+
+pub(crate) fn cpu_count() -> usize {
+    thread::available_parallelism().map_or(1, usize::from)
 }
 
 impl fmt::Display for Machine {

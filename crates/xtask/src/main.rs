@@ -3,9 +3,6 @@
 //! | module | what it does |
 //! | --- | --- |
 //! | [`mod@test`], [`integration`] | run the quick tests; run the tests that need external programs such as nginx |
-//! | [`artifacts`], [`suite`] | build test programs, and run them in parallel |
-//! | [`watchdog`], [`libtest`] | kill a test program that hangs; read its output |
-//! | [`times`] | reports the time of compiling and of testing |
 //! | [`clients`] | runs the tests of the packages for Python, Node.js and Go |
 //! | [`instructions`] | counts the instructions of a cache hit |
 //! | [`lint`] | checks that need no test run |
@@ -34,7 +31,6 @@
 #![forbid(unsafe_code)]
 
 mod addresses;
-mod artifacts;
 mod bench;
 mod chaos;
 mod clients;
@@ -49,7 +45,6 @@ mod instructions;
 mod integration;
 mod kubernetes;
 mod layers;
-mod libtest;
 mod lint;
 mod log_fields;
 mod machine;
@@ -64,19 +59,13 @@ mod providers;
 mod python;
 mod report;
 mod rules;
-#[cfg(test)]
-#[cfg(unix)]
-mod runner_tests;
 mod shell;
 mod simulate;
 mod soak;
 mod steps;
-mod suite;
 mod table;
 mod test;
-mod times;
 mod tools;
-mod watchdog;
 mod workspace;
 
 use std::fmt;
@@ -105,10 +94,10 @@ enum Command {
     /// Run the tests with nginx, Caddy, HAProxy, Envoy, Helm and an identity provider. Count the instructions of a
     /// cache hit.
     ///
-    /// Tests whose program is missing are skipped and listed.
+    /// A test whose program is missing fails, and names that program.
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
-    Integration(suite::TestSelection),
+    Integration(integration::IntegrationOptions),
     /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no
     /// std.
     ///
@@ -201,7 +190,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     let result = Workspace::find().and_then(|workspace| match cli.command {
         Command::Test(options) => test::run(&workspace, &options),
-        Command::Integration(selection) => integration::run(&workspace, &selection),
+        Command::Integration(options) => integration::run(&workspace, &options),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
         Command::Soak(options) => soak::run(&workspace, &options),

@@ -2,6 +2,7 @@
 
 use clap::{Args, ValueEnum};
 
+use crate::machine::cpu_count;
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{Exit, Result, integration, python, shell};
@@ -64,16 +65,9 @@ pub(crate) fn run(workspace: &Workspace, options: &ProvidersOptions) -> Result<E
     python::run_suite(workspace, &tools, &[python::SERVER], &arguments)
 }
 
-/// Runs the Go middleware's tests. They are in the test program `integration`, marked `#[ignore]` because they need Go.
+/// Runs the Go middleware's tests. They are among the integration tests, marked `#[ignore]` because they need Go.
 fn test_go_middleware(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    shell::run(tools.cargo(workspace).arg("build").args(integration::TARGETS))?;
-    let mut test = tools.cargo(workspace);
-    test.args([
-        "test",
-        "--workspace",
-        "--exclude",
-        "authmesh-chaos",
-        "--test=integration",
-    ]);
-    shell::run(test.args(["--", "--ignored", "go_middleware"]))
+    integration::build(workspace, tools)?;
+    let mut cargo = integration::cargo_test(workspace, tools, "integration*", cpu_count());
+    shell::run(cargo.args(["--ignored", "go_middleware"]))
 }

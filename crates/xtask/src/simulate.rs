@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::shell;
 use crate::workspace::Workspace;
-use crate::{Exit, Result, suite};
+use crate::{Exit, Result, machine};
 
 /// Arguments of `cargo xtask simulate`.
 #[derive(Debug, Args)]
@@ -99,7 +99,7 @@ pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -
         seeds,
         from,
         nodes: None,
-        threads: suite::cpu_count() as u64,
+        threads: machine::cpu_count() as u64,
         keep_going: true,
         month: scenario == Scenario::Month,
         day: scenario == Scenario::Day,

@@ -3,21 +3,19 @@
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 
-use crate::artifacts::BuildArtifacts;
+use crate::machine::cpu_count;
 use crate::previous::Profile;
 use crate::shell::run as run_command;
 use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
-use crate::suite::{self, RunOptions};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
-    Error, Exit, Result, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
+    Exit, Result, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
     oldest_rust, platforms, previous, providers, test,
 };
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
-const NODE_TARGETS: [&str; 5] = ["--workspace", "--bin=authmesh", "--test=soak", "--test=suite", "--bins"];
 const SDK: [&str; 3] = ["--package=authmesh-core", "--lib", "--test=sdk"];
 
 /// Arguments of `cargo xtask soak`.
@@ -171,8 +169,8 @@ const STEPS: &[Step] = &[
         run: |workspace, tools, _| {
             let target = ["test", "--package=authmesh-redis", "--test=redis"];
             // One at a time, because they measure time.
-            let harness = ["--", "--ignored", "--test-threads=1"];
-            cargo(workspace, tools, &[target, harness].concat())
+            let harness = ["--", "--ignored", "--test-threads=1", test::SOAK_PREFIX];
+            cargo(workspace, tools, &[&target[..], &harness].concat())
         },
     },
     Step {
@@ -244,12 +242,12 @@ const STEPS: &[Step] = &[
     Step {
         name: "nodes",
         description: "several nodes under load, and what the step `release` has built",
-        run: |workspace, tools, _| run_node_tests(workspace, tools, &NODE_TARGETS, None),
+        run: |workspace, tools, _| test_nodes(workspace, tools).into(),
     },
     Step {
         name: "compatibility",
         description: "the packages with a node of the last release",
-        run: |workspace, tools, _| run_node_tests(workspace, tools, &integration::TARGETS, Some("previous_release")),
+        run: |workspace, tools, _| test_compatibility(workspace, tools).into(),
     },
     Step {
         name: "frameworks",
@@ -298,8 +296,7 @@ pub(crate) fn run(workspace: &Workspace, options: &SoakOptions) -> Result<Exit> 
     for step in options.selected() {
         steps.run(step.name, step.description, || (step.run)(workspace, &tools, options));
     }
-    println!("\n{}", steps.summary("soak"));
-    Ok(if steps.any_failed() { Exit::Failed } else { Exit::Passed })
+    Ok(steps.conclude("soak"))
 }
 
 fn cargo(workspace: &Workspace, tools: &Tools, arguments: &[&str]) -> Outcome {
@@ -333,35 +330,26 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
     }
 }
 
-/// Runs the tests with several nodes. Runs one test program at a time, because each starts many processes.
-fn run_node_tests(workspace: &Workspace, tools: &Tools, targets: &[&str], filter: Option<&str>) -> Outcome {
-    let result = BuildArtifacts::build(workspace, tools, targets, |_| {}).and_then(|artifacts| {
-        let previous = previous::build_last_release(workspace, tools, Profile::Debug)?;
-        let run_options = RunOptions {
-            filter,
-            ignored: false,
-            parallel_programs: 1,
-            threads: suite::cpu_count(),
-            server: Some(artifacts.program("authmesh")?),
-            previous: Some(&previous),
-            hang_timeout: 12 * suite::HANG_TIMEOUT,
-            seed: None,
-        };
-        suite::run(tools, artifacts.tests(), run_options)
-    });
-    let counts = match result {
-        Ok(counts) => counts,
-        Err(error) => return Outcome::Failed(error.to_string()),
-    };
-    let may_skip = false;
-    match suite::conclude("nodes", &counts, may_skip) {
-        Exit::Passed => Outcome::Passed,
-        _ => {
-            let failed = counts.failed.len();
-            let skipped = counts.skipped.len();
-            Error(format!("{failed} failed, {skipped} skipped")).into()
-        }
-    }
+fn test_nodes(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    let targets = ["--workspace", "--test=soak", "--test=suite"];
+    run_command(tools.cargo_build(workspace).args(targets).arg("--bins"))?;
+    let previous = previous::build_last_release(workspace, tools, Profile::Debug)?;
+    run_command(
+        tools
+            .cargo_test(workspace, &targets, cpu_count())
+            .env("AUTHMESH_BIN", workspace.debug_program("authmesh"))
+            .env("AUTHMESH_PREVIOUS_BIN", previous),
+    )
+}
+
+fn test_compatibility(workspace: &Workspace, tools: &Tools) -> Result<()> {
+    integration::build(workspace, tools)?;
+    let previous = previous::build_last_release(workspace, tools, Profile::Debug)?;
+    run_command(
+        integration::cargo_test(workspace, tools, "integration*", cpu_count())
+            .args(["--include-ignored", "previous_release"])
+            .env("AUTHMESH_PREVIOUS_BIN", previous),
+    )
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! Runs the steps of a command such as `lint`, prints and times each one, and summarizes them in a table.
 
+use std::panic::resume_unwind;
+use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::Error;
 use crate::table::{Align, Table};
+use crate::{Error, Exit};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -51,6 +53,7 @@ impl From<Error> for Outcome {
 struct Step {
     name: &'static str,
     outcome: Outcome,
+    started: Instant,
     time: Duration,
 }
 
@@ -67,14 +70,35 @@ impl Steps {
         if !outcome.note().is_empty() {
             println!("    {}", outcome.note());
         }
-        self.0.push(Step { name, outcome, time });
+        self.0.push(Step {
+            name,
+            outcome,
+            started,
+            time,
+        });
+    }
+
+    /// Waits for a thread, and adds the steps that it has run.
+    pub(crate) fn join(&mut self, thread: ScopedJoinHandle<'_, Self>) {
+        self.0
+            .extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)).0);
+    }
+
+    pub(crate) fn any_skipped(&self) -> bool {
+        self.0.iter().any(|step| matches!(step.outcome, Outcome::Skipped(_)))
     }
 
     pub(crate) fn any_failed(&self) -> bool {
         self.0.iter().any(|step| matches!(step.outcome, Outcome::Failed(_)))
     }
 
-    pub(crate) fn summary(&self, command: &str) -> String {
+    /// Prints the summary, and returns how the command ends.
+    pub(crate) fn conclude(&self, command: &str) -> Exit {
+        println!("\n{}", self.summary(command));
+        if self.any_failed() { Exit::Failed } else { Exit::Passed }
+    }
+
+    fn summary(&self, command: &str) -> String {
         let mut table = Table::new([
             ("step", Align::Left),
             ("result", Align::Left),
@@ -91,7 +115,9 @@ impl Steps {
                 note.into(),
             ]);
         }
-        let total = format_duration(self.0.iter().map(|step| step.time).sum());
+        // Steps can overlap, so their times do not add up.
+        let first_start = self.0.iter().map(|step| step.started).min();
+        let total = format_duration(first_start.map(|start| start.elapsed()).unwrap_or_default());
         let result = if self.any_failed() { "FAILED" } else { "passed" };
         format!("{}\n{command}: {result} in {total}", table.render())
     }

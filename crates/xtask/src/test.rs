@@ -1,28 +1,36 @@
-//! `cargo xtask test`: builds and runs the tests.
+//! `cargo xtask test`: installs the programs that the tests need, and calls `cargo test`.
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::sync::Once;
+use std::{env, thread};
 
 use clap::Args;
 
-use crate::artifacts::{BuildArtifacts, Program};
-use crate::libtest::Counts;
-use crate::suite::{self, RunOptions, TestSelection};
-use crate::times::Times;
+use crate::machine::cpu_count;
+use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, clients, clippy};
+use crate::{Exit, Result, clients, clippy, shell};
+
+/// Starts the name of each ignored test that only `cargo xtask soak` runs. All other ignored tests need a program.
+pub(crate) const SOAK_PREFIX: &str = "soak_";
 
 /// Arguments of `cargo xtask test`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct TestOptions {
-    #[command(flatten)]
-    selection: TestSelection,
+    /// Run only tests whose name contains EXPR.
+    #[arg(long, value_name = "EXPR")]
+    filter: Option<String>,
     /// Build and test only this crate, such as authmesh-core.
     #[arg(long, short, value_name = "NAME")]
     package: Option<String>,
+    /// Fail if a program is missing, instead of leaving out its tests.
+    #[arg(long)]
+    no_skip: bool,
+    /// Compile with clippy. Without a filter, also build all other targets, and fail on any warning.
+    #[arg(long)]
+    clippy: bool,
     /// Leave out the packages for Python, Node.js and Go. `integration` runs all their tests.
     #[arg(long)]
     only_rust: bool,
@@ -40,21 +48,15 @@ impl TestOptions {
         let seed = RandomState::new().hash_one(());
         println!("    to repeat it: cargo xtask test --seed {seed}");
         Self {
-            selection: TestSelection {
-                filter: None,
-                no_skip: true,
-                clippy: false,
-                times: None,
-            },
-            package: None,
+            no_skip: true,
             only_rust: true,
-            install_all: false,
             seed: Some(seed),
+            ..Self::default()
         }
     }
 
     fn selects_all(&self) -> bool {
-        self.package.is_none() && self.selection.filter.is_none()
+        self.package.is_none() && self.filter.is_none()
     }
 
     fn cargo_arguments(&self) -> Vec<&str> {
@@ -63,73 +65,107 @@ impl TestOptions {
             // The excluded packages have their own commands. No selected test starts the `authmesh` binary.
             None => vec!["--workspace", "--exclude=authmesh-chaos", "--exclude=authmesh-costs"],
         };
-        arguments.extend(["--tests", "--keep-going"]);
+        arguments.push("--tests");
         if self.seed.is_some() {
             // A run with an explicit seed searches for new bugs, so it is worth the slower build.
             arguments.push("--config=profile.dev.debug-assertions=true");
         }
         arguments
     }
+
+    fn cargo_test(&self, workspace: &Workspace, tools: &Tools) -> Command {
+        // Most tests wait for servers and timers.
+        let mut cargo = tools.cargo_test(workspace, &self.cargo_arguments(), 3 * cpu_count());
+        cargo.args(&self.filter);
+        if let Some(seed) = self.seed {
+            cargo.env("PROPTEST_RNG_SEED", seed.to_string());
+            // Such a run also uses more cases and larger inputs.
+            cargo.env("PROPTEST_CASES", "2000").env("AUTHMESH_SIZE", "full");
+        }
+        cargo
+    }
 }
 
 pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> {
-    let mut tools = Tools::installed()?;
-    if options.selection.clippy {
+    let mut steps = Steps::default();
+    let tools = install_and_build(workspace, options, &mut steps)?;
+    if steps.any_failed() {
+        return Ok(steps.conclude("test"));
+    }
+
+    // Whichever call of `cargo test` ends first is followed by the build of the remaining targets. An earlier build
+    // would keep the tests waiting for cargo's lock.
+    let lints = Once::new();
+    let lint_once = |steps: &mut Steps| {
+        if options.selects_all() && options.clippy {
+            lints.call_once(|| steps.run("clippy", "no lint fires", || clippy::build(workspace, &tools).into()));
+        }
+    };
+    // `cargo test` runs one test program at a time, so a second call uses the time in which the first waits.
+    thread::scope(|scope| {
+        let ignored = scope.spawn(|| {
+            let mut steps = Steps::default();
+            steps.run("ignored tests", "those that need Redis or PostgreSQL", || {
+                run_ignored(workspace, &tools, options)
+            });
+            lint_once(&mut steps);
+            steps
+        });
+        steps.run("tests", "those that need no program", || {
+            shell::run(&mut options.cargo_test(workspace, &tools)).into()
+        });
+        lint_once(&mut steps);
+        steps.join(ignored);
+    });
+    if options.selects_all() && !options.only_rust {
+        clients::run_quick_tests(workspace, &tools, &mut steps);
+    }
+
+    let exit = steps.conclude("test");
+    if options.no_skip && steps.any_skipped() {
+        println!("--no-skip allows no skipped step");
+        return Ok(Exit::Failed);
+    }
+    Ok(exit)
+}
+
+/// The build needs none of the programs, so they are installed in the meantime.
+fn install_and_build(workspace: &Workspace, options: &TestOptions, steps: &mut Steps) -> Result<Tools> {
+    let mut compiler = Tools::installed()?;
+    if options.clippy {
+        compiler.compile_with_clippy(workspace)?;
+    }
+    let mut tools = thread::scope(|scope| {
+        scope.spawn(|| {
+            let mut build = compiler.cargo_build(workspace);
+            build.args(options.cargo_arguments());
+            steps.run("build", "compile the tests", || shell::run(&mut build).into());
+        });
+        if options.install_all {
+            compiler.install_programs(&[Task::Test, Task::Lint, Task::Integration]);
+        }
+        Tools::prepare(workspace, Task::Test)
+    })?;
+    if options.clippy {
         tools.compile_with_clippy(workspace)?;
     }
-    let run_options = RunOptions {
-        filter: options.selection.filter.as_deref(),
-        ignored: false,
-        parallel_programs: suite::cpu_count() + 1,
-        // Most tests wait for servers and timers.
-        threads: 2 * suite::cpu_count(),
-        server: None,
-        previous: None,
-        hang_timeout: suite::HANG_TIMEOUT,
-        seed: options.seed,
-    };
-    let arguments = options.cargo_arguments();
-    let (sender, programs) = mpsc::channel();
-    let mut build_result = Ok(());
-    let mut lint_result = None;
-    let mut client_counts = Counts::default();
-    let started = Instant::now();
-    let mut compiling = Duration::ZERO;
-    let counts = thread::scope(|scope| {
-        scope.spawn(|| {
-            // This closure owns the sender, so the channel closes when the build ends, and `suite::run` can return.
-            let start_test = move |program: &Program| drop(sender.send(program.clone()));
-            build_result = BuildArtifacts::build(workspace, &tools, &arguments, start_test).map(drop);
-            let checks_all = build_result.is_ok() && options.selects_all();
-            if checks_all && options.selection.clippy {
-                lint_result = Some(clippy::build(workspace, &tools));
-            }
-            compiling = started.elapsed();
-            if checks_all && !options.only_rust {
-                client_counts = clients::run_quick_tests(workspace, &tools);
-            }
-        });
-        // The build needs none of the programs, so they are installed in the meantime.
-        if options.install_all {
-            tools.install_programs(&[Task::Test, Task::Lint, Task::Integration]);
-        }
-        let tools = Tools::prepare(workspace, Task::Test)?;
-        suite::run(&tools, programs.into_iter(), run_options)
-    });
-    build_result?;
-    let mut counts = counts?;
-    let times = Times {
-        compiling,
-        overlaps: true,
-        testing: started.elapsed().saturating_sub(compiling),
-    };
-    times.report("test", options.selection.times.as_deref())?;
+    Ok(tools)
+}
 
-    counts.add(client_counts);
-    if let Some(result) = lint_result {
-        counts.add_check("clippy", result.into());
+fn run_ignored(workspace: &Workspace, tools: &Tools, options: &TestOptions) -> Outcome {
+    if !cfg!(target_os = "linux") {
+        return Outcome::Skipped("they need Linux".into());
     }
-    Ok(suite::conclude("test", &counts, !options.selection.no_skip))
+    if tools.lacks(Task::Test) {
+        return Outcome::Skipped("install the programs that are listed above".into());
+    }
+    let mut cargo = options.cargo_test(workspace, tools);
+    cargo.args(["--ignored", "--skip", SOAK_PREFIX]);
+    if env::var_os("JOSE_COOKBOOK_DIR").is_none() {
+        println!("    JOSE_COOKBOOK_DIR is not set, so the test of the RFCs' examples is left out");
+        cargo.args(["--skip", "rfc_examples_are_accepted"]);
+    }
+    shell::run(&mut cargo).into()
 }
 
 #[cfg(test)]
@@ -143,7 +179,7 @@ mod tests {
         let Command::Test(options) = Cli::parse_from(["xtask", "test", "--package", "a"]).command else {
             panic!("another command");
         };
-        assert_eq!(options.cargo_arguments(), ["--package", "a", "--tests", "--keep-going"]);
+        assert_eq!(options.cargo_arguments(), ["--package", "a", "--tests"]);
         assert!(!options.selects_all());
     }
 }

@@ -218,6 +218,14 @@ impl Tools {
         command
     }
 
+    /// `cargo test` for `targets`, with one character of output for each test. Further arguments go to the test programs.
+    pub(crate) fn cargo_test(&self, workspace: &Workspace, targets: &[&str], threads: usize) -> Command {
+        let mut command = self.cargo(workspace);
+        command.args(["test", "--no-fail-fast"]).args(targets);
+        command.args(["--", "--quiet", &format!("--test-threads={threads}")]);
+        command
+    }
+
     /// Makes cargo compile the workspace's own crates with clippy, as `cargo clippy` does.
     pub(crate) fn compile_with_clippy(&mut self, workspace: &Workspace) -> Result<()> {
         install_components(workspace, self)?;
@@ -244,15 +252,14 @@ impl Tools {
         }
     }
 
-    /// Installs the missing programs that a command needs, where possible. Prints those that are still missing: tests
-    /// that need them are skipped.
+    /// Installs the missing programs that a command needs, where possible. Prints those that are still missing.
     pub(crate) fn prepare(workspace: &Workspace, task: Task) -> Result<Self> {
         Self::installed()?.install_programs(&[task]);
         // Looks again, because the folder of PostgreSQL may be new.
         let mut tools = Self::installed()?;
         let still_missing = tools.missing(task);
         if !still_missing.is_empty() {
-            println!("{}    Tests that need one of them are skipped.", advice(&still_missing));
+            print!("{}", advice(&still_missing));
         }
         // `None` (no Node.js) also compares as less.
         if matches!(task, Task::Integration | Task::Soak) && tools.node_version(workspace) < Some(MIN_NODE_VERSION) {

@@ -73,6 +73,11 @@ impl Workspace {
         &self.target_directory
     }
 
+    /// Where `cargo build` puts a program of this workspace.
+    pub(crate) fn debug_program(&self, name: &str) -> PathBuf {
+        self.target_directory.join("debug").join(name)
+    }
+
     /// Directory for tools that only this checkout uses.
     pub(crate) fn tools(&self) -> PathBuf {
         self.target_directory.join("tools")

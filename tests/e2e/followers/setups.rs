@@ -48,9 +48,8 @@ async fn assert_compatible(packages: &Packages, program: &Program) {
 }
 
 pub(super) fn previous_packages() -> Packages {
-    Packages::install_from(COMMIT_OF_LAST_RELEASE).unwrap_or_else(|| {
-        tools::missing_input(&format!("this clone does not have the commit {COMMIT_OF_LAST_RELEASE}"))
-    })
+    Packages::install_from(COMMIT_OF_LAST_RELEASE)
+        .unwrap_or_else(|| tools::missing(&format!("this clone does not have the commit {COMMIT_OF_LAST_RELEASE}")))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,10 +58,11 @@ async fn the_packages_of_the_previous_release_follow_a_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release: cargo xtask soak compatibility"]
 async fn new_packages_follow_the_previous_release() {
     match Program::previous() {
         Some(program) => assert_compatible(&Packages::install(), &program).await,
-        None => tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set"),
+        None => tools::missing("AUTHMESH_PREVIOUS_BIN is not set"),
     }
 }
 

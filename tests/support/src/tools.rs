@@ -17,25 +17,19 @@ const NPM_MANIFEST: &str = include_str!("../../e2e/fixtures/npm/package.json");
 const MIN_GO_MINOR_VERSION: u32 = 26;
 const PYTHON_REQUIREMENTS: &str = include_str!("../tools/requirements.txt");
 
-/// Ends the test because a program or a privilege is missing on this machine. `cargo xtask` and `.cargo/runner`
-/// recognize the message, and report the test as skipped.
+/// Fails the test because a program, a privilege or an input is missing on this machine.
 pub fn missing(what: &str) -> ! {
     panic!("cannot run here: {what}")
 }
 
-/// Like [`missing`], for an input that cannot be installed. The test is skipped even with `--no-skip`.
-pub fn missing_input(what: &str) -> ! {
-    missing(&format!("optional input: {what}"))
-}
-
-/// Ends the test on other systems than Linux. `feature` is what they lack.
+/// Fails the test on other systems than Linux. `feature` is what they lack.
 pub fn require_linux(feature: &str) {
     if !cfg!(target_os = "linux") {
         missing(&format!("this test needs Linux for {feature}"));
     }
 }
 
-/// Ends the test if `program` is not installed.
+/// Fails the test if `program` is not installed.
 pub fn require(program: &str) {
     let found = std::env::var_os("PATH")
         .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(program).is_file()));
@@ -121,7 +115,7 @@ pub fn node_project(scratch: &Path) -> PathBuf {
     project
 }
 
-/// Returns a program that `tests/support/tools/conda.py` lists. Ends the test if it can be neither found nor installed.
+/// Returns a program that `tests/support/tools/conda.py` lists. Fails the test if it can be neither found nor installed.
 pub fn conda(program: &str) -> PathBuf {
     install_with("conda.py", program)
 }

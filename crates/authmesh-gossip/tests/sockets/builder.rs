@@ -30,6 +30,7 @@ async fn an_invalid_address_or_seed_fails_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn two_nodes_that_seed_each_other_are_coherent_without_redis() {
     let first = address();
     let second = address();

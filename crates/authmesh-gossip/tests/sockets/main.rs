@@ -18,7 +18,6 @@ use authmesh_gossip::{GossipConfig, SwimGossip};
 /// An address on loopback that no other test and no other process uses.
 fn address() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    authmesh_test_support::tools::require_linux("loopback addresses other than 127.0.0.1");
     let n = NEXT.fetch_add(1, Ordering::Relaxed);
     let process = std::process::id() % 16_384;
     // 127.64.0.0/10, with 256 addresses for each process.
@@ -52,6 +51,7 @@ impl gossip::GossipFactory for Sockets {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn gossip_over_sockets_conforms() {
     conformance::gossip::suite(&Sockets).await;
 }

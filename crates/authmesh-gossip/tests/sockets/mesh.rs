@@ -141,6 +141,7 @@ impl Mesh {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn sixteen_nodes_exchange_items_lose_one_and_readmit_it() {
     let mut mesh = Mesh::joined(None).await;
     let mut took = Vec::new();
@@ -191,6 +192,7 @@ impl PacketFilter for Lossy {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn sixteen_nodes_stay_together_at_30_percent_loss() {
     let lossy = Arc::new(Lossy(AtomicU64::new(0), Mutex::new(Rng::new(1, &[]))));
     let mut mesh = Mesh::joined(Some(Arc::clone(&lossy) as _)).await;

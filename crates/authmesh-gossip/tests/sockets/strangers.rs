@@ -27,6 +27,7 @@ async fn two() -> (GossipMember, GossipMember) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn flood_gets_no_response_and_disturbs_no_member() {
     let (a, mut b) = two().await;
     let to = b.gossip.address().unwrap();
@@ -50,6 +51,7 @@ async fn flood_gets_no_response_and_disturbs_no_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn half_open_streams_end_and_disturb_no_member() {
     let (mut a, mut b) = two().await;
     let to = b.gossip.address().unwrap();
@@ -88,6 +90,7 @@ async fn half_open_streams_end_and_disturb_no_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn dropping_the_event_stream_frees_the_port() {
     let (a, b) = two().await;
     let at = b.gossip.address().unwrap();
@@ -105,6 +108,7 @@ async fn dropping_the_event_stream_frees_the_port() {
 }
 
 #[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs the loopback addresses of Linux")]
 async fn errors_for_invalid_settings_say_what_to_do() {
     let refused = |change: &dyn Fn(&mut authmesh_gossip::GossipConfig)| {
         let mut config = config(address(), &[]);

@@ -68,6 +68,7 @@ fn script_calls(server: &Server) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn queued_commits_are_batched_in_order() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
@@ -99,6 +100,7 @@ async fn queued_commits_are_batched_in_order() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
     let (server, adapter) = Server::connected().await;
     // They go together, and find that the log is gone.
@@ -121,6 +123,7 @@ async fn commits_that_wait_for_the_first_of_a_channel_share_its_epoch() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn rejected_statement_does_not_affect_its_batch() {
     let (server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;
@@ -148,6 +151,7 @@ async fn rejected_statement_does_not_affect_its_batch() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn each_statement_that_stops_halfway_is_undone() {
     let (server, full) = Server::connected().await;
     let kept = revocation(1);
@@ -172,6 +176,7 @@ async fn each_statement_that_stops_halfway_is_undone() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn cancelled_commit_does_not_block_others() {
     let (server, adapter) = Server::connected().await;
     let first = commit_ok(&adapter, invalidation(1)).await;
@@ -195,6 +200,7 @@ async fn cancelled_commit_does_not_block_others() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_commit_does_not_wait_for_the_reply_to_another_channel() {
     let (server, adapter) = Server::connected().await;
     for channel in [1, 2] {
@@ -215,6 +221,7 @@ async fn a_commit_does_not_wait_for_the_reply_to_another_channel() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn each_channel_of_a_pipeline_has_its_own_result() {
     let (server, adapter) = Server::connected().await;
     // Channel 0 has a foreign key in place of its log, and channel 2 has no log yet.
@@ -234,6 +241,7 @@ async fn each_channel_of_a_pipeline_has_its_own_result() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_pipeline_is_committed_once_after_redis_has_lost_its_scripts() {
     let (server, adapter) = Server::connected().await;
     let mut positions = Vec::new();

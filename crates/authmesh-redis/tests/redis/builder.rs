@@ -29,6 +29,7 @@ async fn invalid_url_fails_the_start_and_is_not_echoed() {
 
 /// The cluster name of the builder replaces that of the settings, in any order of the calls.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn two_nodes_of_one_cluster_meet_in_redis() {
     let server = Server::start().await;
     let issuer = TestIssuer::new();
@@ -58,6 +59,7 @@ async fn two_nodes_of_one_cluster_meet_in_redis() {
 
 /// As in a Redis Cluster that is down, every call of the node fails. Only the adapter knows of the reply.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_new_node_assumes_no_outage_once_redis_has_replied() {
     let mut server = Server::start().await;
     let adapter = server.adapter(server.config()).await;

@@ -35,30 +35,35 @@ impl ClusterFactory for Redis<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_log_in_redis_conforms() {
     let server = Server::start().await;
     conformance::log::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_bus_in_redis_conforms() {
     let server = Server::start().await;
     conformance::bus::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_store_in_redis_conforms() {
     let server = Server::start().await;
     conformance::store::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_members_in_redis_conform() {
     let server = Server::start().await;
     conformance::members::suite(&Redis(&server, server.config())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn signing_keys_in_redis_conform() {
     let server = Server::start().await;
     let adapter = server.adapter(server.config().cluster(new_cluster())).await;
@@ -66,6 +71,7 @@ async fn signing_keys_in_redis_conform() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn all_ports_conform_with_the_restrictions_of_redis_cloud() {
     let cloud = Cloud::without(&["master_replid", "maxmemory_policy"]).await;
     let redis = Redis(&cloud.server, cloud.config());

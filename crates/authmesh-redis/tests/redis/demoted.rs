@@ -38,6 +38,7 @@ async fn assert_proofs_fail(adapter: &RedisAdapter, word: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn after_a_demotion_the_address_is_followed() {
     let (old, new) = pair().await;
     let proxy = Proxy::to(&old).await;
@@ -63,6 +64,7 @@ async fn after_a_demotion_the_address_is_followed() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_planned_failover_is_noticed() {
     let (old, new) = pair().await;
     let proxy = Proxy::to(&old).await;
@@ -82,6 +84,7 @@ async fn a_planned_failover_is_noticed() {
 
 /// After `SENTINEL FAILOVER`, the old primary has lost its replicas, but is not demoted yet.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_primary_without_replicas_is_left_for_the_new_primary() {
     for is_committing in [false, true] {
         let old = Server::start().await;
@@ -104,6 +107,7 @@ async fn a_primary_without_replicas_is_left_for_the_new_primary() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn rejected_writes_do_not_cause_a_connection_each() {
     let (server, adapter) = Server::connected().await;
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -124,6 +128,7 @@ async fn rejected_writes_do_not_cause_a_connection_each() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_writable_replica_proves_nothing() {
     let (primary, other) = pair().await;
     let proxy = Proxy::to(&primary).await;
@@ -137,6 +142,7 @@ async fn a_writable_replica_proves_nothing() {
 
 /// The address leads to another server, while the old one still believes that it is the primary.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_address_that_moved_is_followed_in_time() {
     let old = Server::start().await;
     let new = Server::start().await;
@@ -157,6 +163,7 @@ async fn an_address_that_moved_is_followed_in_time() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn without_enough_replicas_a_primary_proves_nothing() {
     let (server, adapter) = Server::connected().await;
     let kept = revocation(1);
@@ -176,6 +183,7 @@ async fn without_enough_replicas_a_primary_proves_nothing() {
 
 /// As with a full disk, Redis cannot save and refuses writes.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_cannot_save_proves_nothing() {
     let folder = tempfile::TempDir::new().unwrap();
     let gone = folder.path().join("gone");
@@ -203,6 +211,7 @@ async fn a_server_that_cannot_save_proves_nothing() {
 
 /// Commits with replicas use separate connections. If one was closed while idle, sending the commit on another is safe.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_idle_commit_connection_that_was_closed_is_replaced() {
     let (primary, _replica) = pair().await;
     let adapter = primary.adapter(primary.config()).await;

@@ -13,6 +13,7 @@ use crate::proxy::Proxy;
 use crate::server::Server;
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
     let server = Server::start().await;
     let adapter = server.adapter(server.config_with_default_timeouts()).await;
@@ -36,6 +37,7 @@ async fn the_outcome_of_a_commit_to_a_frozen_server_is_unknown() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_dead_server_is_unavailable_until_it_restarts() {
     let (mut server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;
@@ -55,6 +57,7 @@ async fn a_dead_server_is_unavailable_until_it_restarts() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_caller_that_gives_up_does_not_cancel_connecting() {
     let server = Server::start().await;
     let proxy = Proxy::slow(&server, Duration::from_millis(300)).await;
@@ -80,6 +83,7 @@ async fn a_node_can_start_while_the_server_is_unavailable() {
 
 /// Redis pauses writes during a planned failover, and that includes the checks of a new connection.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_pauses_writes_rules_out_an_outage() {
     let server = Server::start().await;
     server.cli(&["CLIENT", "PAUSE", "600000", "WRITE"]);
@@ -93,6 +97,7 @@ async fn a_server_that_pauses_writes_rules_out_an_outage() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_bus_notices_a_frozen_server_and_recovers() {
     let (server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
@@ -106,6 +111,7 @@ async fn the_bus_notices_a_frozen_server_and_recovers() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_bus_survives_a_dead_server_and_a_killed_connection() {
     let (mut server, adapter) = Server::connected().await;
     let mut notifications = subscribe(&adapter).await;
@@ -134,6 +140,7 @@ async fn the_bus_survives_a_dead_server_and_a_killed_connection() {
 
 /// A node that starts together with a Redis that has much data to load must not exit.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_is_loading_refuses_until_it_is_ready() {
     let folder = tempfile::TempDir::new().unwrap();
     // Loading a thousand keys takes half a second, and the server replies meanwhile.

@@ -50,6 +50,7 @@ impl Cloud {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_registry_changes_its_id_at_a_restart_if_redis_reports_one() {
     let cases: [(&[&str], bool); 3] = [
         (&["run_id"], true),
@@ -82,6 +83,7 @@ fn info_number(server: &Server, field: &str) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_start_takes_one_short_sample() {
     let server = Server::start().await;
     let count = || info_number(&server, "total_connections_received:");
@@ -99,6 +101,7 @@ async fn log_space_warning(server: &Server, log_entries: usize) -> Option<String
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_advised_length_of_the_logs_fits_beside_other_data() {
     let server = Server::with(&["--maxmemory", "25mb"]).await;
     server.cli(&["SETRANGE", "application", "10000000", "x"]);
@@ -109,6 +112,7 @@ async fn the_advised_length_of_the_logs_fits_beside_other_data() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_memory_that_the_logs_already_use_is_theirs() {
     let (server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;

@@ -29,6 +29,7 @@ async fn forge(raw: &mut MultiplexedConnection, field: &str, content: &[u8]) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_log_of_another_type_is_refused_until_it_is_deleted() {
     let (server, adapter) = Server::connected().await;
     let kept = revocation(1);
@@ -45,6 +46,7 @@ async fn a_log_of_another_type_is_refused_until_it_is_deleted() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_bucket_of_another_type_only_refuses_its_revocations() {
     let (server, adapter) = Server::connected().await;
     let before = commit_ok(&adapter, invalidation(1)).await;
@@ -61,6 +63,7 @@ async fn a_bucket_of_another_type_only_refuses_its_revocations() {
 
 /// An entry that is invalid, or belongs to another channel or ID, is not a head. The next commit then starts a new log.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
     let (server, adapter) = Server::connected().await;
     let mut raw = server.raw().await;
@@ -103,6 +106,7 @@ async fn garbage_at_the_end_of_a_log_never_blocks_the_channel() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn after_a_log_is_deleted_the_new_one_has_the_tables_digest() {
     let (server, adapter) = Server::connected().await;
     let revocations = [revocation(1), revocation(2), revocation(3)];
@@ -120,6 +124,7 @@ async fn after_a_log_is_deleted_the_new_one_has_the_tables_digest() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn entry_ids_never_go_back() {
     let (server, adapter) = Server::connected().await;
     let first = commit_ok(&adapter, invalidation(1)).await.head.position.id;
@@ -144,6 +149,7 @@ async fn entry_ids_never_go_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_foreign_key_in_place_of_an_entry_is_overwritten() {
     let (server, adapter) = Server::connected().await;
     commit_ok(&adapter, invalidation(1)).await;
@@ -158,6 +164,7 @@ async fn a_foreign_key_in_place_of_an_entry_is_overwritten() {
 
 /// Cache entries must not crowd out revocations: above `maxmemory` Redis still takes commits and new epochs.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn full_server_rejects_values_but_accepts_revocations() {
     let (server, adapter) = Server::connected().await;
     let first_commit = commit_ok(&adapter, invalidation(1)).await.head;
@@ -181,6 +188,7 @@ async fn full_server_rejects_values_but_accepts_revocations() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_forgot_the_scripts_gets_them_again() {
     let (server, adapter) = Server::connected().await;
     for _ in 0..3 {
@@ -195,6 +203,7 @@ async fn a_server_that_forgot_the_scripts_gets_them_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_eviction_policy_that_removes_revocations_is_refused() {
     let server = Server::with(&["--maxmemory-policy", "allkeys-lru"]).await;
     let refused = RedisAdapter::connect(server.config()).await.unwrap_err();
@@ -210,6 +219,7 @@ async fn an_eviction_policy_that_removes_revocations_is_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn credentials_are_checked_and_never_shown() {
     let server = Server::with(&["--requirepass", "right-s3cret"]).await;
     let refused = RedisAdapter::connect(server.config()).await.unwrap_err();
@@ -230,6 +240,7 @@ async fn credentials_are_checked_and_never_shown() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_rotated_password_is_read_again_from_its_file() {
     let server = Server::with(&["--requirepass", "first-s3cret"]).await;
     let folder = tempfile::TempDir::new().unwrap();
@@ -254,6 +265,7 @@ async fn a_rotated_password_is_read_again_from_its_file() {
 
 /// Redis does not undo the writes of a script that fails halfway, so the script must undo them itself.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_missing_permission_is_named_and_half_a_commit_undone() {
     let (server, full) = Server::connected().await;
     let settings = |name: &str, rules: &[&str]| {
@@ -311,6 +323,7 @@ async fn a_missing_permission_is_named_and_half_a_commit_undone() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_permissions_that_are_listed_are_enough() {
     let server = Server::start().await;
     let user = ["ACL", "SETUSER", "least", "on", ">s3cret", "-@all"];
@@ -346,6 +359,7 @@ async fn the_permissions_that_are_listed_are_enough() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_without_tls_is_never_used_in_plain_text() {
     let server = Server::start().await;
     let url = server.url().replace("redis://", "rediss://");
@@ -355,6 +369,7 @@ async fn a_server_without_tls_is_never_used_in_plain_text() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn oversized_and_misplaced_values_are_never_sent() {
     let (_server, adapter) = Server::connected().await;
     let before = commit_ok(&adapter, invalidation(1)).await;
@@ -377,6 +392,7 @@ async fn oversized_and_misplaced_values_are_never_sent() {
 
 /// Names are encrypted. Still, a table has a field for each revocation, and the log the time of each.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn redis_shows_how_many_revocations_there_are_and_when() {
     let (server, adapter) = Server::connected().await;
     let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();

@@ -38,6 +38,7 @@ async fn value(adapter: &RedisAdapter) -> Option<Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_current_head_stores_the_value_with_its_lifetime() {
     let (server, adapter) = Server::connected().await;
     let head = commit_ok(&adapter, invalidation(1)).await.head;
@@ -52,6 +53,7 @@ async fn the_current_head_stores_the_value_with_its_lifetime() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_late_call_does_not_bring_back_a_deleted_value() {
     let (_server, adapter) = Server::connected().await;
     let head = commit_ok(&adapter, invalidation(1)).await.head;
@@ -65,6 +67,7 @@ async fn a_late_call_does_not_bring_back_a_deleted_value() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_lock_a_value_or_a_hold_stays() {
     let (_server, adapter) = Server::connected().await;
     let head = commit_ok(&adapter, invalidation(1)).await.head;

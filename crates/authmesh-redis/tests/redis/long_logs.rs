@@ -56,6 +56,7 @@ async fn fill_log(server: &Server, log_only_indexes: &[u64]) -> Vec<LogEntry> {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_load_finds_each_log_only_entry_once() {
     let (server, adapter) = Server::connected().await;
     // The first page ends at entry 4064.
@@ -68,6 +69,7 @@ async fn a_load_finds_each_log_only_entry_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_load_skips_the_ordinary_entries() {
     let (server, adapter) = Server::connected().await;
     fill_log(&server, &[2000]).await;

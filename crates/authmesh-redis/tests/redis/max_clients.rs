@@ -16,6 +16,7 @@ fn reject_new_clients(server: &Server) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn open_connections_outlast_their_maximum_age() {
     let server = Server::start().await;
     let adapter = server.adapter(server.config().reconnect_after(MAX_AGE)).await;
@@ -31,6 +32,7 @@ async fn open_connections_outlast_their_maximum_age() {
 
 /// With a replica, a commit normally takes a connection of its own.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_commit_needs_no_new_connection() {
     let (primary, _replica) = pair().await;
     let adapter = primary.adapter(primary.config()).await;
@@ -41,6 +43,7 @@ async fn a_commit_needs_no_new_connection() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_old_server_is_left_if_the_address_leads_to_another_that_is_full() {
     let old = Server::start().await;
     let new = Server::start().await;

@@ -9,6 +9,7 @@ use crate::fixture::patient;
 use crate::nodes::node;
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_node_adds_up_the_counters_of_running_members() {
     let server = RedisServer::start(&[]).await;
     let issuer = TestIssuer::new();

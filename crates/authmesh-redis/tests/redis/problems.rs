@@ -9,6 +9,7 @@ use crate::fixture::{commit_ok, eventually, invalidation, subscribe};
 use crate::server::Server;
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn denied_pubsub_is_reported_until_it_is_allowed() {
     let (server, adapter) = Server::connected().await;
     let set_rule = |rule| assert_eq!(server.cli(&["ACL", "SETUSER", "default", rule]), "OK");
@@ -31,6 +32,7 @@ async fn denied_pubsub_is_reported_until_it_is_allowed() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn unsafe_replication_is_reported_until_it_is_fixed() {
     let (primary, _replica) = pair().await;
     let adapter = primary
@@ -68,6 +70,7 @@ async fn unsafe_replication_is_reported_until_it_is_fixed() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_primary_that_has_lost_its_replicas_is_reported_until_one_returns() {
     let (primary, replica) = pair().await;
     let wait_for = async |state| eventually(state, async || primary.cli(&["INFO"]).contains(state)).await;

@@ -27,6 +27,7 @@ async fn wait_for_membership(mesh: &AuthMesh) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn no_node_accepts_a_token_after_its_receipt() {
     let server = Server::start().await;
     let issuer = TestIssuer::new();
@@ -62,6 +63,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_receipt_names_the_node_that_did_not_confirm() {
     let server = Server::start().await;
     let issuer = TestIssuer::new();
@@ -101,6 +103,7 @@ async fn a_receipt_names_the_node_that_did_not_confirm() {
 const USERS: usize = 600;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn flushing_redis_causes_no_provider_calls() {
     let server = Server::start().await;
     let issuer = TestIssuer::new();

@@ -23,6 +23,7 @@ async fn assert_connect_fails(config: RedisConfig, words: &[&str]) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_disabled_command_is_named() {
     for command in ["EVAL", "EVALSHA", "INFO"] {
         let server = Server::with(&["--rename-command", command, ""]).await;
@@ -35,6 +36,7 @@ async fn a_disabled_command_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_with_too_many_clients_is_used_later() {
     let server = Server::start().await;
     let mut raw = server.raw().await;
@@ -175,6 +177,7 @@ async fn cluster_with_named_certificate(authority: &Authority, folder: &std::pat
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_that_announces_ip_addresses_is_verified_by_name() {
     let authority = Authority::new();
     let folder = tempfile::TempDir::new().unwrap();

@@ -21,6 +21,7 @@ async fn find_client(server: &Server, text: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_commit_is_read_after_the_tracking_was_lost() {
     // Even if the proxy enables tracking again, Redis has forgotten which keys were read.
     for setup in [&[][..], &["CLIENT TRACKING ON OPTIN"]] {
@@ -38,6 +39,7 @@ async fn a_commit_is_read_after_the_tracking_was_lost() {
 
 /// The old primary is never told, and the connection for the cached heads stays with it.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_failover_of_only_the_shared_connection_is_followed() {
     let (old, new) = pair().await;
     create_logs(&*old.adapter(old.config()).await).await;
@@ -58,6 +60,7 @@ async fn a_failover_of_only_the_shared_connection_is_followed() {
 
 /// Redis takes a new replication ID when it gets its first replica.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_new_replication_id_of_the_same_process_fails_no_read() {
     let (server, adapter) = Server::connected().await;
     server.cli(&["DEBUG", "CHANGE-REPL-ID"]);
@@ -65,6 +68,7 @@ async fn a_new_replication_id_of_the_same_process_fails_no_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_heads_come_from_the_configured_database() {
     let server = Server::start().await;
     // With keys in another database, the heads are not cached.

@@ -62,6 +62,7 @@ async fn encrypted_with(adapter: &RedisAdapter, key: [u8; 32]) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn rotation_reencrypts_all_revocations() {
     let (server, adapter) = Server::connected().await;
     let issuer = TestIssuer::new();
@@ -95,6 +96,7 @@ async fn rotation_reencrypts_all_revocations() {
 
 /// Nodes that start read log-only entries from up to nine days ago, unless a newer epoch has made them obsolete.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn log_only_entries_do_not_keep_a_key_in_the_ring() {
     let (server, adapter) = Server::connected().await;
     let issuer = TestIssuer::new();

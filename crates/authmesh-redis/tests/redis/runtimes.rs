@@ -19,6 +19,7 @@ async fn wait_until_connected(adapter: &RedisAdapter) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_blocked_worker_holds_up_no_other_runtime() {
     let node = Runtime::new().unwrap();
     let server = node.block_on(Server::start());
@@ -35,6 +36,7 @@ fn a_blocked_worker_holds_up_no_other_runtime() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_adapter_outlives_its_first_runtime() {
     let second = worker();
     let server = second.block_on(Server::start());
@@ -43,6 +45,7 @@ fn an_adapter_outlives_its_first_runtime() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_runtime_that_ends_with_a_queued_commit_does_not_block_its_channel() {
     let node = Runtime::new().unwrap();
     let server = node.block_on(Server::start());

@@ -30,6 +30,7 @@ async fn assert_refused(config: RedisConfig, advice: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_failover_is_followed_while_the_old_primary_still_accepts_writes() {
     let (old, new) = pair().await;
     // Sentinel cannot demote the old primary.
@@ -64,6 +65,7 @@ async fn a_failover_is_followed_while_the_old_primary_still_accepts_writes() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_newest_epoch_wins_and_outlives_the_sentinels() {
     let old = Server::start().await;
     let new = Server::start().await;
@@ -90,6 +92,7 @@ async fn the_newest_epoch_wins_and_outlives_the_sentinels() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn sentinels_have_their_own_password_and_share_the_tls_settings() {
     let authority = Authority::new();
     let signed = authority.sign("redis");
@@ -125,6 +128,7 @@ async fn sentinels_have_their_own_password_and_share_the_tls_settings() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn wrong_settings_are_named() {
     let primary = Server::start().await;
     let sentinel = RedisServer::start_sentinel(primary.address(), 1, &[]).await;
@@ -138,6 +142,7 @@ async fn wrong_settings_are_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn full_sentinels_still_lead_to_the_primary() {
     let (old, new) = tokio::join!(Server::start(), Server::start());
     let there = commit_ok(&*new.adapter(new.config()).await, invalidation(1)).await;
@@ -176,6 +181,7 @@ async fn full_sentinels_still_lead_to_the_primary() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn dead_sentinels_are_reported_until_one_returns() {
     let primary = Server::start().await;
     let mut sentinel = RedisServer::start_sentinel(primary.address(), 1, &[]).await;

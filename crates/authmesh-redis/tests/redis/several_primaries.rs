@@ -19,6 +19,7 @@ fn reports_several_primaries<T>(result: &Result<T, PortError>) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn unrelated_primaries_are_rejected_until_one_is_left() {
     let a = Server::start().await;
     let b = Server::start().await;
@@ -44,6 +45,7 @@ async fn unrelated_primaries_are_rejected_until_one_is_left() {
 
 /// The second primary gets too few connections for a first sample to find it each time.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() {
     let a = Server::start().await;
     let b = Server::start().await;
@@ -61,6 +63,7 @@ async fn a_short_run_of_connections_to_one_primary_does_not_end_the_rejection() 
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
     let (a, _replica) = pair().await;
     let b = Server::start().await;
@@ -95,6 +98,7 @@ async fn a_primary_that_is_added_later_is_noticed_by_each_kind_of_connection() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_replica_behind_the_address_is_not_a_second_primary() {
     let (primary, replica) = pair().await;
     let proxy = Proxy::to(&primary).await;
@@ -106,6 +110,7 @@ async fn a_replica_behind_the_address_is_not_a_second_primary() {
 
 /// As with a managed service whose proxies each report IDs of their own.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn processes_that_share_their_data_count_as_one_primary() {
     let server = Server::start().await;
     let proxy = Proxy::editing(&server, |connection, replies| {

@@ -39,6 +39,7 @@ async fn restart_from_a_dump(server: &mut Server) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_restart_from_a_dump_keeps_the_stamp_and_changes_the_id() {
     let (mut server, adapter) = Server::connected().await;
     let before = stamp(&adapter).await;
@@ -47,6 +48,7 @@ async fn a_restart_from_a_dump_keeps_the_stamp_and_changes_the_id() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_failover_by_sentinel_keeps_the_stamp_and_changes_the_id() {
     let (old, new) = pair().await;
     let sentinel = RedisServer::start_sentinel(old.address(), 1, &[]).await;
@@ -65,6 +67,7 @@ async fn a_failover_by_sentinel_keeps_the_stamp_and_changes_the_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_stamp_follows_its_log_through_a_failover_and_a_migration_in_a_cluster() {
     let cluster = cluster::shared().await;
     let adapter = cluster::adapter(cluster::config(&cluster)).await;
@@ -85,6 +88,7 @@ async fn a_stamp_follows_its_log_through_a_failover_and_a_migration_in_a_cluster
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_full_redis_takes_a_stamp() {
     let (server, adapter) = Server::connected().await;
     let id = stamp(&adapter).await;
@@ -97,6 +101,7 @@ async fn a_full_redis_takes_a_stamp() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_listed_permissions_allow_the_stamp_and_a_forbidden_one_counts_as_missing() {
     let server = Server::start().await;
     let user = ["ACL", "SETUSER", "node"];
@@ -113,6 +118,7 @@ async fn the_listed_permissions_allow_the_stamp_and_a_forbidden_one_counts_as_mi
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_hosted_service_has_an_id_unless_it_hides_its_replication_id() {
     let mut cloud = Cloud::without(&["run_id"]).await;
     let adapter = cloud.server.adapter(cloud.config()).await;

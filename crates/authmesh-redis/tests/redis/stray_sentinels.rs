@@ -78,6 +78,7 @@ async fn counting_relay(sentinel: &RedisServer) -> (Relay, Arc<AtomicUsize>) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn two_sentinels_outvote_a_faster_one_with_a_higher_epoch() {
     let mut site = Site::start("0", "7").await;
     let distant = Relay::to(site.sentinels[1].address()).await;
@@ -102,6 +103,7 @@ async fn two_sentinels_outvote_a_faster_one_with_a_higher_epoch() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_sentinels_behind_one_address_are_counted() {
     // Without IDs, the epoch breaks the tie.
     for (epoch, rule) in [("0", "+sentinel|myid"), ("1", "-sentinel|myid")] {
@@ -121,6 +123,7 @@ async fn the_sentinels_behind_one_address_are_counted() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn dead_sentinels_vote_for_the_primary_while_it_works() {
     let mut site = Site::start("0", "0").await;
     let adapter = site.adapter(config(&site.all())).await;
@@ -138,6 +141,7 @@ async fn dead_sentinels_vote_for_the_primary_while_it_works() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_tie_keeps_a_new_node_waiting() {
     let mut site = Site::start("0", "0").await;
     let adapter = RedisAdapter::lazy(patient(config(&site.all()[..2]))).unwrap();
@@ -151,6 +155,7 @@ async fn a_tie_keeps_a_new_node_waiting() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_majority_does_not_wait_for_a_hung_sentinel() {
     let site = Site::start("0", "0").await;
     site.stray.freeze();
@@ -160,6 +165,7 @@ async fn a_majority_does_not_wait_for_a_hung_sentinel() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_renewal_opens_one_connection_to_a_sentinel_despite_a_stray() {
     let site = Site::start("0", "0").await;
     let (relay, connections) = counting_relay(&site.sentinels[1]).await;

@@ -19,6 +19,7 @@ async fn survey_as_user(server: &Server, rules: &[&str]) -> Survey {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_server_is_described_and_nothing_is_left_in_it() {
     let server = Server::with(&["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"]).await;
     let found = run_survey(server.config()).await;
@@ -50,6 +51,7 @@ async fn a_server_is_described_and_nothing_is_left_in_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn every_method_finds_the_missing_permissions() {
     let server = Server::start().await;
     for (more, tested) in [
@@ -85,6 +87,7 @@ async fn every_method_finds_the_missing_permissions() {
 
 /// The survey asks for exactly the permissions that the crate's documentation lists.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn survey_requires_the_documented_permissions() {
     let rules = listed_permissions();
     let server = Server::start().await;
@@ -114,6 +117,7 @@ async fn survey_requires_the_documented_permissions() {
 
 /// With the ACL rules from the server's documentation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn settings_that_the_user_may_not_read_are_absent() {
     let server = Server::start().await;
     let found = survey_as_user(
@@ -133,6 +137,7 @@ async fn settings_that_the_user_may_not_read_are_absent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_silent_server_is_listed_with_the_reason() {
     let mut server = Server::start().await;
     let wrong = run_survey(server.config().username("unknown").password(Secret::new("s3cret"))).await;

@@ -56,6 +56,7 @@ async fn cached() -> (Server, Arc<RedisAdapter>, Arc<RedisAdapter>) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_periodic_calls_take_few_commands() {
     let (server, reader, writer) = cached().await;
     assert_eq!(count_commands(&server, "", reader.heads()).await, 4);
@@ -83,6 +84,7 @@ async fn the_periodic_calls_take_few_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_next_read_has_every_commit_and_reads_only_that_head() {
     let (server, reader, writer) = cached().await;
     for n in 0..100 {
@@ -94,6 +96,7 @@ async fn the_next_read_has_every_commit_and_reads_only_that_head() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_next_read_shows_every_kind_of_lost_write() {
     let (server, reader, writer) = cached().await;
     let mut raw = server.raw().await;
@@ -128,6 +131,7 @@ async fn the_next_read_shows_every_kind_of_lost_write() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_next_read_shows_a_flush() {
     let (server, reader, writer) = cached().await;
     server.cli(&["FLUSHALL"]);
@@ -137,6 +141,7 @@ async fn the_next_read_shows_a_flush() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn cached_heads_prove_nothing_at_a_server_that_rejects_commits() {
     let (server, reader, _) = cached().await;
     server.cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
@@ -153,6 +158,7 @@ async fn cached_heads_prove_nothing_at_a_server_that_rejects_commits() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_commit_during_a_lost_connection_is_read() {
     let (server, writer) = Server::connected().await;
     create_logs(&writer).await;
@@ -178,6 +184,7 @@ fn tracking_client(server: &Server) -> Option<String> {
 
 /// Redis would remember each replaced connection for as long as the logs are idle.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
     let (old, writer) = Server::connected().await;
     let (new, new_writer) = Server::connected().await;
@@ -210,6 +217,7 @@ async fn tracking_outlives_renewals_until_the_address_leads_elsewhere() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_listed_permissions_suffice_and_without_them_all_heads_are_read() {
     let (server, writer) = Server::connected().await;
     create_logs(&writer).await;
@@ -235,6 +243,7 @@ async fn the_listed_permissions_suffice_and_without_them_all_heads_are_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_proxy_that_drops_invalidations_is_not_trusted() {
     let (server, writer) = Server::connected().await;
     create_logs(&writer).await;

@@ -52,7 +52,7 @@ fn every_promise_about_keys_holds_for_a_month() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn the_checks_notice_every_missing_rule_about_keys() {
+fn soak_the_checks_notice_every_missing_rule_about_keys() {
     // A month rarely restores an older JWKS just before a token of its key, so a scripted scenario has that control.
     let is_common = |control: &KeyControl| *control != KeyControl::OldGenerationsAccepted;
     for control in KeyControl::ALL.into_iter().filter(is_common) {

@@ -71,14 +71,14 @@ fn every_invariant_holds_for_the_eventful_days_of_a_month() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn every_invariant_holds_for_a_month() {
+fn soak_every_invariant_holds_for_a_month() {
     assert_all_hold(&[0, 1, 2, 3, 4, 5, 23, 29].map(Scenario::month));
 }
 
 /// On day 28, a node starts without Redis. Later, it fills an emptied Redis 36 s after a revocation has expired.
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn the_rounded_clocks_of_members_may_delay_an_expiry() {
+fn soak_the_rounded_clocks_of_members_may_delay_an_expiry() {
     assert_holds(&simulate(&Scenario::month(35_836_958), EnabledRules::default()));
 }
 
@@ -157,7 +157,7 @@ fn a_newcomer_does_not_release_a_waiting_node() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn newcomers_release_no_waiting_node_in_many_clusters() {
+fn soak_newcomers_release_no_waiting_node_in_many_clusters() {
     // The newcomer of a month comes on one of these days.
     assert_seeds_hold(0..SEEDS_WITH_NEWCOMER, |seed| {
         let mut scenario = excerpt(seed, 21..28);
@@ -186,7 +186,7 @@ fn the_checker_notices_a_node_that_starts_without_the_revocations() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask soak")]
-fn the_checker_notices_every_missing_rule_of_a_month() {
+fn soak_the_checker_notices_every_missing_rule_of_a_month() {
     for control in Defect::FOR_AGE.into_iter().chain(Defect::FOR_OUTAGES) {
         let rules = EnabledRules { defect: Some(control) };
         let months = (0..NOTICED_WITHIN).step_by(4);

@@ -171,6 +171,7 @@ mod tests {
 
     /// Releases that use sqlx's migrator accept the table, and theirs is accepted.
     #[tokio::test]
+    #[ignore = "needs PostgreSQL"]
     async fn migration_records_match_those_of_sqlx() {
         let server = Postgres::start().await;
         let mut connection = PgConnection::connect(&server.url()).await.unwrap();

@@ -54,6 +54,7 @@ mod tests {
     use crate::store::SqlStore;
 
     #[tokio::test]
+    #[ignore = "needs PostgreSQL"]
     async fn roles_that_may_serve_an_api_are_named() {
         let server = Postgres::start().await;
         let store = SqlStore::new(&server.url()).unwrap();

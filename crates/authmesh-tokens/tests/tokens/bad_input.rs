@@ -99,6 +99,7 @@ async fn new_tokens_have_limits() {
 
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn a_nul_is_invalid_input_and_no_failure_of_postgresql() {
     let server = authmesh_test_support::postgres::Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;

@@ -26,6 +26,7 @@ async fn insert_old(store: &impl Store) -> Row {
 
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn the_clock_of_the_database_protects_records() {
     use authmesh_test_support::eventually;
     use authmesh_test_support::postgres::Postgres;

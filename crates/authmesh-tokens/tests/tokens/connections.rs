@@ -38,6 +38,7 @@ async fn query_concurrently(stores: &[&SqlStore], calls: usize) -> Vec<Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn connections_to_an_unresponsive_server_are_replaced() {
     let server = Postgres::start().await;
     let relay = Relay::to(server.address()).await;
@@ -55,6 +56,7 @@ async fn connections_to_an_unresponsive_server_are_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn writable_host_is_chosen_among_several() {
     let mut old = Postgres::start().await;
     let mut new = Postgres::start().await;
@@ -81,6 +83,7 @@ async fn writable_host_is_chosen_among_several() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn each_connection_reads_the_password_again() {
     let server = Postgres::start().await;
     run(&server, "CREATE ROLE auth SUPERUSER LOGIN PASSWORD 'first'").await;
@@ -110,6 +113,7 @@ async fn each_connection_reads_the_password_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn nodes_share_the_servers_connection_limit() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
@@ -124,6 +128,7 @@ async fn nodes_share_the_servers_connection_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn pool_respects_its_connection_limit() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
@@ -150,6 +155,7 @@ async fn pool_respects_its_connection_limit() {
 
 /// It does not notice by itself that no one waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn server_cancels_statements_after_the_client_times_out() {
     let server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();

@@ -21,6 +21,7 @@ async fn store_of(server: &Postgres, timeout: Duration) -> SqlStore {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn calls_wait_for_a_failover_but_not_for_a_database_that_is_down() {
     let timeout = Duration::from_secs(4);
     let mut server = Postgres::start().await;
@@ -73,6 +74,7 @@ async fn uncached_api_keys_work_two_seconds_after_an_outage() {
 
 /// As a server does that restarts or hands over to another one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn broken_connections_fail_no_call() {
     let server = Postgres::start().await;
     let store = store_of(&server, Duration::from_secs(60)).await;
@@ -165,6 +167,7 @@ async fn read_only_or_full_database_still_serves_reads() {
 
 /// The server cancels a request that waits too long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn deleting_an_owner_revokes_their_access_tokens_before_the_database_responds() {
     let mut server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;

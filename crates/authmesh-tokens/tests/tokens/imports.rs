@@ -56,6 +56,7 @@ async fn an_import_takes_one_round_trip_for_each_chunk_that_it_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn a_chunk_is_one_transaction_in_postgresql() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;
@@ -185,6 +186,7 @@ async fn revoked_keys_are_not_imported_again_in_sqlite() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn revoked_keys_are_not_imported_again_in_postgresql() {
     let server = Postgres::start().await;
     assert_keys_stay_revoked(SqlStore::new(&server.url()).unwrap()).await;

@@ -28,6 +28,7 @@ async fn after_other_write<T>(other: &mut PgConnection, write: impl Future<Outpu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn writes_that_race_work_at_repeatable_read() {
     let server = Postgres::start().await;
     let mut other = PgConnection::connect(&server.url()).await.unwrap();

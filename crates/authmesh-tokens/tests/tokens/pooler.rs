@@ -35,6 +35,7 @@ fn pooler_configs() -> Vec<Vec<&'static str>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn the_table_behind_a_pooler_conforms() {
     for settings in pooler_configs() {
         let server = Postgres::start().await;
@@ -75,6 +76,7 @@ async fn occupy_statement_names(pooler: &PgBouncer) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn no_statement_of_another_client_runs_in_place_of_ours() {
     const KEYS: usize = 40;
     for settings in pooler_configs() {
@@ -116,6 +118,7 @@ async fn no_statement_of_another_client_runs_in_place_of_ours() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn a_link_is_used_in_a_transaction_through_a_pooler() {
     let server = Postgres::start().await;
     let pooler = PgBouncer::start(&server, &[TRANSACTION, SMALL_POOL, IGNORE]).await;
@@ -147,6 +150,7 @@ async fn a_link_is_used_in_a_transaction_through_a_pooler() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn pooler_only_needs_to_allow_transactions() {
     let server = Postgres::start().await;
     // Also one that refuses what sqlx sends.
@@ -168,6 +172,7 @@ async fn pooler_only_needs_to_allow_transactions() {
 
 /// A node starts despite `Unavailable`, but not despite `Refused`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn a_refused_login_is_not_an_outage() {
     let mut server = Postgres::start().await;
     let trusting = PgBouncer::start(&server, &[TRANSACTION, IGNORE]).await;
@@ -192,6 +197,7 @@ async fn a_refused_login_is_not_an_outage() {
 
 /// The pooler hides that its server became one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn standby_behind_a_pooler_is_rejected() {
     let mut server = Postgres::start().await;
     let pooler = PgBouncer::start(&server, &[TRANSACTION, IGNORE]).await;
@@ -214,6 +220,7 @@ async fn standby_behind_a_pooler_is_rejected() {
 
 /// One round trip, and no planning.
 #[tokio::test]
+#[ignore = "needs PostgreSQL and PgBouncer"]
 async fn a_direct_connection_keeps_prepared_statements() {
     let server = Postgres::start().await;
     let store = store(&server.url());

@@ -16,6 +16,7 @@ use crate::setup::{AUDIENCE, TokenCluster};
 use crate::signing::{kids, sign};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn only_one_concurrent_use_of_a_link_succeeds() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(16, &server).await;
@@ -55,6 +56,7 @@ async fn only_one_concurrent_use_of_a_link_succeeds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn link_is_consumed_only_if_the_transaction_commits() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(2, &server).await;
@@ -114,6 +116,7 @@ async fn link_can_be_consumed_in_a_sqlite_transaction() {
 
 /// No refresh that is under way when a session ends leaves an access token behind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(8, &server).await;
@@ -148,6 +151,7 @@ async fn concurrent_refreshes_agree_and_none_escapes_revocation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn sixteen_nodes_create_only_one_initial_signing_key() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(16, &server).await;
@@ -159,6 +163,7 @@ async fn sixteen_nodes_create_only_one_initial_signing_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn cached_keys_work_and_can_be_revoked_without_the_database() {
     let mut server = Postgres::start().await;
     Table::migrate(&server.url()).await.unwrap();
@@ -226,6 +231,7 @@ async fn cached_keys_work_and_can_be_revoked_without_the_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn error_explains_a_read_only_or_slow_database() {
     let server = Postgres::start().await;
     let setup = TokenCluster::on_postgres(1, &server).await;

@@ -118,6 +118,7 @@ async fn tokens_stay_revoked_after_a_sqlite_restore() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn tokens_stay_revoked_after_a_postgresql_restore() {
     let server = Postgres::start().await;
     assert_tokens_stay_revoked(&server.url()).await;

@@ -88,6 +88,7 @@ async fn tokens_stay_revoked_after_their_revocation_expires_in_sqlite() {
 
 #[cfg(feature = "sql")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn tokens_stay_revoked_after_their_revocation_expires_in_postgresql() {
     let server = authmesh_test_support::postgres::Postgres::start().await;
     let store = authmesh_tokens::SqlStore::new(&server.url()).unwrap();

@@ -96,6 +96,7 @@ async fn the_ring_rotates_in_sqlite() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn the_ring_rotates_in_postgresql() {
     let server = Postgres::start().await;
     let store = SqlStore::new(&server.url()).unwrap();

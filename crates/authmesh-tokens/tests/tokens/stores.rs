@@ -16,6 +16,7 @@ async fn the_table_in_sqlite_conforms() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn the_table_in_postgresql_conforms() {
     let server = Postgres::start().await;
     let store = SqlStore::new(&server.url()).unwrap();
@@ -36,6 +37,7 @@ async fn the_table_in_postgresql_conforms() {
 
 /// The order of a language changes with the system's libraries, and then an index misses rows.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn migration_makes_text_comparison_bytewise() {
     const BEFORE: &str = "DELETE FROM authmesh_tokens_migrations WHERE version > 100; \
         ALTER TABLE authmesh_tokens ALTER owner TYPE text COLLATE \"default\", ALTER kind TYPE text COLLATE \"default\"";
@@ -113,6 +115,7 @@ async fn an_invalid_address_is_named_without_its_password() {
 
 /// Supabase grants its API roles all privileges on each new table, and serves the table to them over HTTP.
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn roles_of_a_public_api_lose_their_access_to_the_table() {
     let server = Postgres::start().await;
     let mut connection = PgConnection::connect(&server.url()).await.unwrap();

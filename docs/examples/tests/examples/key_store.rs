@@ -58,6 +58,7 @@ fn only_key(issuer: &TestIssuer) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn the_table_follows_a_key_rotation() {
     let database = Postgres::start().await;
     let pool = PgPool::connect(&database.url()).await.unwrap();
@@ -83,6 +84,7 @@ async fn the_table_follows_a_key_rotation() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_key_is_replaced_and_expires() {
     let database = Postgres::start().await;
     let pool = PgPool::connect(&database.url()).await.unwrap();

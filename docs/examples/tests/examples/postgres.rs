@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::{Example, http, postgres_cache, send};
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_name_outlasts_an_outage_but_not_its_row() {
     let mut database = Postgres::start().await;
     let login = Login::Embedded(TestIssuer::new());
@@ -35,6 +36,7 @@ async fn a_name_outlasts_an_outage_but_not_its_row() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_new_name_changes_its_row_and_the_lists() {
     let mut database = Postgres::start().await;
     let login = Login::Embedded(TestIssuer::new());
@@ -64,6 +66,7 @@ async fn a_new_name_changes_its_row_and_the_lists() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn one_transaction_changes_more_rows_than_one_write_takes() {
     let database = Postgres::start().await;
     let login = Login::Embedded(TestIssuer::new());

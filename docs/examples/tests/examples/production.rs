@@ -34,7 +34,7 @@ impl Instance {
         let port = Port::reserve();
         let mut command = command(std::env::current_exe().unwrap());
         command
-            .args(["production::", "--nocapture"])
+            .args(["production::", "--ignored", "--nocapture"])
             .envs([(IS_SERVICE, "1"), ("AUDIENCE", "users"), ("ALLOW_HTTP", "1")])
             .env("ISSUER", provider.issuer())
             .env(
@@ -63,6 +63,7 @@ impl Instance {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn instances_of_the_service_form_a_cluster() {
     if std::env::var_os(IS_SERVICE).is_some() {
         return crate::service::main().unwrap();

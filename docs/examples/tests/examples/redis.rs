@@ -31,6 +31,7 @@ async fn until(app: &Example, token: &str, status: u16) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn revocation_reaches_the_other_node() {
     let authority = Authority::new();
     let cluster = RedisCluster::start_tls(&authority).await;

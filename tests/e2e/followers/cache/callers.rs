@@ -24,7 +24,7 @@ pub(super) async fn run(library: &Library) {
 
 pub(super) async fn with_the_previous_release(library: &Library) {
     let Some(program) = Program::previous() else {
-        tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+        tools::missing("AUTHMESH_PREVIOUS_BIN is not set");
     };
     run_with(library, &program).await;
 }

@@ -21,9 +21,10 @@ pub(super) async fn run(deployment: &Deployment, services: &[Service]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the last release: cargo xtask soak compatibility"]
 async fn the_options_work_at_the_previous_release() {
     let Some(program) = Program::previous() else {
-        tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
+        tools::missing("AUTHMESH_PREVIOUS_BIN is not set");
     };
     let servers = Servers::install_all();
     let deployment = Deployment::start_with(&program, "5m", |node| node).await;

@@ -41,10 +41,6 @@ impl Pair {
 
     /// Current nodes for the packages of the previous release.
     pub(super) async fn with_previous_packages() -> Self {
-        // Only the runs that compare with that release spend the time.
-        if tools::previous_binary().is_none() {
-            tools::missing_input("AUTHMESH_PREVIOUS_BIN is not set");
-        }
         let packages = Arc::new(previous_packages());
         let go = Arc::new(tempfile::tempdir().unwrap());
         let mut git = command("git");

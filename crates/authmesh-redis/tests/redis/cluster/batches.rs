@@ -33,6 +33,7 @@ async fn wait_calls(cluster: &RedisCluster, server: usize) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn commits_in_one_call_wait_for_one_replica_together() {
     let cluster = shared().await;
     let adapter = adapter(replicating_config(&cluster)).await;
@@ -50,6 +51,7 @@ async fn commits_in_one_call_wait_for_one_replica_together() {
 
 /// Redis refuses a call if any of its keys is on another server.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn each_statement_has_its_own_result_during_a_migration() {
     let cluster = shared().await;
     let adapter = adapter(patient(config(&cluster))).await;
@@ -85,6 +87,7 @@ async fn each_statement_has_its_own_result_during_a_migration() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_channels_of_a_shard_wait_for_their_replica_together() {
     let cluster = shared().await;
     let (adapter, primary) = with_logs(&cluster).await;
@@ -98,6 +101,7 @@ async fn the_channels_of_a_shard_wait_for_their_replica_together() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn commits_that_wait_for_a_connection_go_together() {
     let cluster = shared().await;
     let (adapter, primary) = with_logs(&cluster).await;
@@ -115,6 +119,7 @@ async fn commits_that_wait_for_a_connection_go_together() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_hanging_shard_delays_no_commit_to_another() {
     let cluster = shared().await;
     let (adapter, primary) = with_logs(&cluster).await;
@@ -137,6 +142,7 @@ async fn a_hanging_shard_delays_no_commit_to_another() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_moved_slot_does_not_affect_the_rest_of_its_pipeline() {
     let cluster = shared().await;
     let (adapter, _) = with_logs(&cluster).await;

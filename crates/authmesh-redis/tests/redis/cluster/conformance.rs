@@ -28,21 +28,25 @@ impl ClusterFactory for Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_log_in_a_cluster_conforms() {
     conformance::log::suite(&Cluster(shared().await)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_bus_in_a_cluster_conforms() {
     conformance::bus::suite(&Cluster(shared().await)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_store_in_a_cluster_conforms() {
     conformance::store::suite(&Cluster(shared().await)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn the_members_in_a_cluster_conform() {
     conformance::members::suite(&Cluster(shared().await)).await;
 }

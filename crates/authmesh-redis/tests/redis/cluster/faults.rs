@@ -17,6 +17,7 @@ use crate::fixture::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_cluster_is_found_by_any_address_and_has_one_database() {
     let cluster = shared().await;
     let urls = cluster.urls();
@@ -37,6 +38,7 @@ async fn a_cluster_is_found_by_any_address_and_has_one_database() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_commit_reports_that_a_frozen_replica_has_not_confirmed_it() {
     let cluster = shared().await;
     let adapter = adapter(patient(config(&cluster))).await;
@@ -58,6 +60,7 @@ async fn a_commit_reports_that_a_frozen_replica_has_not_confirmed_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn reads_pass_a_commit_that_waits_for_the_replica() {
     let cluster = shared().await;
     let adapter = adapter(replicating_config(&cluster)).await;
@@ -81,6 +84,7 @@ async fn reads_pass_a_commit_that_waits_for_the_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
@@ -109,6 +113,7 @@ async fn a_frozen_primary_fails_the_heads_and_is_replaced() {
 
 /// The adapter never repeats a commit that may have succeeded, and a planned promotion loses nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_promotion_under_load_appends_every_commit_once() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster).log_entries(100_000)).await;
@@ -188,6 +193,7 @@ async fn logged_payload(adapter: &RedisAdapter, commit: &Commit) -> Option<Paylo
 /// While a slot moves, Redis refuses commands whose keys are on two servers, for minutes if the migration takes that
 /// long.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn migrating_hash_slot_loses_no_revocation() {
     let cluster = shared().await;
     let name = crate::server::new_cluster();
@@ -307,6 +313,7 @@ async fn wait_for_notification(notifications: &mut authmesh_core::ports::BusStre
 
 /// A new log needs the digest of the whole table, which no server has while the slot moves.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn log_is_not_created_while_its_hash_slot_migrates() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;
@@ -323,6 +330,7 @@ async fn log_is_not_created_while_its_hash_slot_migrates() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn members_and_notifications_survive_a_dead_primary() {
     let cluster = shared().await;
     let adapter = adapter(config(&cluster)).await;

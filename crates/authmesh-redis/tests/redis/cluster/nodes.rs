@@ -266,7 +266,7 @@ async fn test_slot_primary(cluster: &RedisCluster) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn bounded_blindness_a_primary_is_killed_under_load() {
+async fn soak_bounded_blindness_a_primary_is_killed_under_load() {
     bounded_under_load("primary killed", async |fixture| {
         fixture.cluster.kill(test_slot_primary(&fixture.cluster).await);
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -275,6 +275,7 @@ async fn bounded_blindness_a_primary_is_killed_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn revocations_during_a_takeover_are_refused_everywhere() {
     let fixture = Fixture::new().await;
     fixture
@@ -289,6 +290,7 @@ async fn revocations_during_a_takeover_are_refused_everywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
     let fixture = Fixture::new().await;
     let moves = begin_moves(&fixture.cluster).await;
@@ -323,7 +325,7 @@ async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn no_lost_statement_is_silent_slots_move_under_load() {
+async fn soak_no_lost_statement_is_silent_slots_move_under_load() {
     let fixture = bounded_under_load("slot migration", async |fixture| {
         let cluster = &fixture.cluster;
         let moves = begin_moves(cluster).await;
@@ -351,7 +353,7 @@ async fn no_lost_statement_is_silent_slots_move_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn no_lost_statement_is_silent_subscribers_killed_under_load() {
+async fn soak_no_lost_statement_is_silent_subscribers_killed_under_load() {
     bounded_under_load("CLIENT KILL TYPE pubsub", async |fixture| {
         for _ in 0..3 {
             fixture.cluster.client_kill_pubsub().await;
@@ -363,7 +365,7 @@ async fn no_lost_statement_is_silent_subscribers_killed_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn bounded_blindness_a_primary_sleeps_under_load() {
+async fn soak_bounded_blindness_a_primary_sleeps_under_load() {
     bounded_under_load("DEBUG SLEEP 2", async |fixture| {
         let primary = test_slot_primary(&fixture.cluster).await;
         let _ = fixture.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
@@ -373,14 +375,14 @@ async fn bounded_blindness_a_primary_sleeps_under_load() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn revocations_survive_redis_every_primary_is_emptied_under_load() {
+async fn soak_revocations_survive_redis_every_primary_is_emptied_under_load() {
     bounded_under_load("FLUSHALL", async |fixture| fixture.cluster.flushall().await).await;
 }
 
 /// A failover loses acknowledged writes. The nodes commit them again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn revocations_survive_redis_a_lagging_replica_takes_over() {
+async fn soak_revocations_survive_redis_a_lagging_replica_takes_over() {
     bounded_under_load("promoted without the last writes", async |fixture| {
         let cluster = &fixture.cluster;
         let primary = test_slot_primary(cluster).await;

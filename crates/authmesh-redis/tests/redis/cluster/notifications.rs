@@ -102,7 +102,7 @@ async fn write(writer: Arc<RedisAdapter>, until: Instant) -> Vec<(Instant, Vec<u
 /// Prints a table to compare client libraries by. No fault may lose a notification without a report.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn no_fault_loses_a_notification_silently() {
+async fn soak_no_fault_loses_a_notification_silently() {
     let cluster = shared().await;
     let mut rows = Vec::new();
     rows.push((
@@ -167,7 +167,7 @@ async fn no_fault_loses_a_notification_silently() {
 /// nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn no_change_of_roles_loses_a_notification_silently() {
+async fn soak_no_change_of_roles_loses_a_notification_silently() {
     let cluster = shared().await;
     for round in 0..6 {
         let stats = watch(&cluster, Duration::from_millis(1200), async |cluster| {

@@ -41,6 +41,7 @@ async fn wait_until_refused(adapter: &RedisAdapter, reason: &str) {
 
 /// Each former Redis keeps working.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_address_is_followed_between_clusters_and_a_single_server() {
     let ((first, _first_bus), (second, _second_bus)) = tokio::join!(small_cluster(), small_cluster());
     let single = Server::start().await;
@@ -64,6 +65,7 @@ async fn the_address_is_followed_between_clusters_and_a_single_server() {
 
 /// As in a process that was suspended.
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_first_read_after_a_pause_follows_the_address() {
     let (old, _bus) = small_cluster().await;
     let new = Server::start().await;
@@ -76,6 +78,7 @@ async fn the_first_read_after_a_pause_follows_the_address() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn an_address_that_rejects_the_node_only_warns_while_the_known_cluster_runs() {
     let (old, _bus) = small_cluster().await;
     for (setting, reason) in [("requirepass", "redis.password"), ("maxclients", "maxclients")] {
@@ -97,6 +100,7 @@ async fn an_address_that_rejects_the_node_only_warns_while_the_known_cluster_run
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn one_stale_record_moves_no_node() {
     let (own, (foreign, _bus)) = tokio::join!(shared(), small_cluster());
     let name = Relay::to(own.address(0)).await;
@@ -124,6 +128,7 @@ async fn one_stale_record_moves_no_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn one_stale_address_holds_no_node_back() {
     let (new, (old, _bus)) = tokio::join!(shared(), small_cluster());
     let names = [Relay::to(old.address()).await, Relay::to(old.address()).await];
@@ -153,6 +158,7 @@ async fn outlast_renewals(adapter: &RedisAdapter) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_outlives_an_outdated_password() {
     let (server, _bus) = small_cluster().await;
     let set_password = |password| {
@@ -183,6 +189,7 @@ async fn a_cluster_outlives_an_outdated_password() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_that_new_connections_cannot_reach_stays_in_use() {
     let (server, _bus) = small_cluster().await;
     let adapter = adapter(server.config().reconnect_after(MAX_AGE)).await;
@@ -191,6 +198,7 @@ async fn a_cluster_that_new_connections_cannot_reach_stays_in_use() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
     let ((own, _own_bus), (foreign, _foreign_bus)) = tokio::join!(small_cluster(), small_cluster());
     let closed = Port::reserve();
@@ -211,6 +219,7 @@ async fn the_known_cluster_is_kept_while_any_address_may_lead_to_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_without_slots_rules_out_an_outage() {
     let bus = Port::reserve();
     let server = Server::with(&["--cluster-enabled", "yes", "--cluster-port", &bus.number().to_string()]).await;
@@ -221,6 +230,7 @@ async fn a_server_without_slots_rules_out_an_outage() {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_cluster_that_begins_to_evict_is_rejected() {
     let (server, _bus) = small_cluster().await;
     let adapter = adapter(server.config().reconnect_after(MAX_AGE)).await;
@@ -232,6 +242,7 @@ async fn a_cluster_that_begins_to_evict_is_rejected() {
 
 /// A node is blind only if its reads of the heads fail.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn renewals_fail_no_request_and_keep_the_connections() {
     let cluster = shared().await;
     let config = patient(config(&cluster));
@@ -260,6 +271,7 @@ async fn renewals_fail_no_request_and_keep_the_connections() {
 
 /// The old server stays as a replica, and redirects to the address under which it was reached.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_server_that_is_replaced_under_its_name_is_left_at_once() {
     // Not shared, because the announced ports change.
     let cluster = RedisCluster::start().await;

@@ -11,6 +11,7 @@ use super::adapter;
 use crate::fixture::{commit_ok, entry, invalidation, subscribe, wait_until_notified};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn each_connection_reads_and_checks_the_certificates() {
     let authority = Authority::new();
     let cluster = RedisCluster::start_tls(&authority).await;

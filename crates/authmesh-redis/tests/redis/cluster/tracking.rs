@@ -28,6 +28,7 @@ async fn cached(cluster: &RedisCluster) -> (Arc<RedisAdapter>, Arc<RedisAdapter>
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn next_read_sees_each_commit_during_a_migration() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;
@@ -48,6 +49,7 @@ async fn next_read_sees_each_commit_during_a_migration() {
 
 /// The server keeps the log, and sends no invalidation.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
     // Not shared: even after `ADDSLOTS`, Redis 7.0 can lose a deleted slot at the next failover.
     let cluster = RedisCluster::start().await;
@@ -67,6 +69,7 @@ async fn cached_head_is_not_used_after_its_hash_slot_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn cached_heads_are_not_used_after_a_failover() {
     let cluster = shared().await;
     let (reader, writer) = cached(&cluster).await;

@@ -44,6 +44,7 @@ async fn can_read(adapter: &RedisAdapter, other: EntryName) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
     let cluster = shared().await;
     let other = entry_on_other_primary(&cluster).await;
@@ -61,6 +62,7 @@ async fn a_connection_that_is_cut_is_replaced_and_delays_no_proof() {
 
 /// The frozen server keeps its connections and sends no redirection.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn frozen_primary_blocks_only_its_own_values_until_failover() {
     let cluster = shared().await;
     let other = entry_on_other_primary(&cluster).await;
@@ -89,6 +91,7 @@ async fn frozen_primary_blocks_only_its_own_values_until_failover() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Redis"]
 async fn new_connections_use_a_rotated_password() {
     let cluster = shared().await;
     let other = entry_on_other_primary(&cluster).await;

@@ -152,18 +152,20 @@ async fn compare_during_a_migration(seed: u64, count: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_model_responds_like_redis() {
     compare_on_one_server(1..2).await;
 }
 
 #[tokio::test]
+#[ignore = "needs Redis"]
 async fn the_model_responds_like_redis_while_a_slot_moves() {
     compare_during_a_migration(1, 30).await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes; `cargo xtask soak` runs it"]
-async fn the_model_responds_like_redis_for_many_seeds() {
+async fn soak_the_model_responds_like_redis_for_many_seeds() {
     compare_on_one_server(2..102).await;
     for seed in 2..7 {
         compare_during_a_migration(seed, 200).await;
