@@ -24,6 +24,9 @@ jobs:
     runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
       - run: cargo xtask dist --tag "$GITHUB_REF_NAME"
       - uses: actions/upload-artifact@v4
         with:
@@ -45,6 +48,9 @@ jobs:
           pattern: program-*
           path: ${{ runner.temp }}/programs
       - uses: sigstore/cosign-installer@v3
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
       - name: Make the packages
         env:
           IMAGE: ${{ vars.IMAGE }}

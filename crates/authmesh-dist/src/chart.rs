@@ -1,21 +1,24 @@
 //! The packaged Helm chart, which pins the image by its digest.
 
-use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use crate::source::Source;
-use crate::tree::Tree;
-use crate::{Error, Result, read, read_text};
+use crate::{Error, Result, read, read_text, run_for_stdout, temp_dir, write};
 
 const CHART_DIR: &str = "helm/authmesh";
 
-/// Packs the chart as `helm package` does, with the image's digest. `image` is the image's name in a registry.
-/// Without it, users must set `image.repository`.
-pub(crate) fn package(source: &Source, image: Option<&str>, digest: &str) -> Result<Vec<u8>> {
-    let folder = source.root.join(CHART_DIR);
-    let ignore_rules = read_text(&folder.join(".helmignore"))?;
-    let mut tree = Tree::default();
-    add_folder(&folder, "authmesh", &ignore_rules, &mut tree)?;
+/// Packs the chart with the image's digest. `image` is the image's name in a registry. Without it, users must set
+/// `image.repository`.
+pub(crate) fn package(helm: &Path, source: &Source, image: Option<&str>, digest: &str) -> Result<Vec<u8>> {
+    let scratch = temp_dir()?;
+    let folder = scratch.path().join("authmesh");
+    run_for_stdout(
+        Command::new("cp")
+            .arg("-RL")
+            .arg(source.root.join(CHART_DIR))
+            .arg(&folder),
+    )?;
 
     let chart = read_text(&folder.join("Chart.yaml"))?;
     for line in [
@@ -34,34 +37,15 @@ pub(crate) fn package(source: &Source, image: Option<&str>, digest: &str) -> Res
             "  artifacthub.io/images: |\n    - name: authmesh\n      image: {image}@{digest}\n"
         ));
     }
-    tree.add_file("authmesh/Chart.yaml", (chart + &annotations).as_bytes());
+    write(&folder.join("Chart.yaml"), (chart + &annotations).as_bytes())?;
     let values = with_image(&read_text(&folder.join("values.yaml"))?, image, digest)?;
-    tree.add_file("authmesh/values.yaml", values.as_bytes());
-    tree.tar_gz(source.timestamp)
-}
+    write(&folder.join("values.yaml"), values.as_bytes())?;
 
-/// Adds a folder under `name`, except for what `.helmignore` lists: `FILE`, `FOLDER/` or `*.EXTENSION`.
-fn add_folder(folder: &Path, name: &str, ignore_rules: &str, tree: &mut Tree) -> Result<()> {
-    let read_error = |error| Error(format!("could not read {}: {error}", folder.display()));
-    for entry in fs::read_dir(folder).map_err(read_error)? {
-        let path = entry.map_err(read_error)?.path();
-        let file_name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let is_ignored = |rule: &str| match (rule.strip_suffix('/'), rule.strip_prefix('*')) {
-            (Some(rule), _) => path.is_dir() && rule == file_name,
-            (None, Some(suffix)) => file_name.ends_with(suffix),
-            (None, None) => rule == file_name,
-        };
-        if ignore_rules.lines().any(is_ignored) {
-            continue;
-        }
-        let name = format!("{name}/{file_name}");
-        if path.is_dir() {
-            add_folder(&path, &name, ignore_rules, tree)?;
-        } else {
-            tree.add_file(&name, &read(&path)?);
-        }
-    }
-    Ok(())
+    // Helm records the modification time of each file.
+    let touch = ["-exec", "touch", "-d", &format!("@{}", source.timestamp), "{}", "+"];
+    run_for_stdout(Command::new("find").arg(&folder).args(touch))?;
+    run_for_stdout(Command::new(helm).args(["package", "authmesh"]).current_dir(&scratch))?;
+    read(&scratch.path().join(format!("authmesh-{}.tgz", source.version)))
 }
 
 /// The text of `values.yaml` with the image's digest and, if there is one, its name.

@@ -4,14 +4,14 @@
 //! change of two formats. The wheel's build backend is pinned in `build-backend.txt`. A pin in `pyproject.toml` would
 //! apply to those users too, and the pinned version does not run on Python 3.9.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::{env, fs};
 
 use tempfile::TempDir;
 
 use crate::source::Source;
-use crate::{Artifacts, Error, Result, read, run_for_stdout, sha256, write};
+use crate::{Artifacts, Error, Result, read, run_for_stdout, sha256, temp_dir, write};
 
 const BACKEND_REQUIREMENTS: &str = include_str!("../build-backend.txt");
 
@@ -47,7 +47,7 @@ impl<'a> Packer<'a> {
 
     /// Copies the sources with fixed permissions. npm records them, and those of a clone depend on its owner's umask.
     fn copy_sources(&self) -> Result<TempDir> {
-        let copy = temp_dir_in(&env::temp_dir())?;
+        let copy = temp_dir()?;
         let folders = ["clients/node", "clients/python"].map(|folder| self.source.root.join(folder));
         run_for_stdout(Command::new("cp").arg("-RL").args(folders).arg(copy.path()))?;
         run_for_stdout(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(copy.path()))?;
@@ -56,7 +56,7 @@ impl<'a> Packer<'a> {
 
     /// The file name and the content of the wheel.
     fn wheel(&self, project: &Path) -> Result<(String, Vec<u8>)> {
-        let out = temp_dir_in(&env::temp_dir())?;
+        let out = temp_dir()?;
         run_for_stdout(
             pip()
                 .args([
@@ -77,7 +77,7 @@ impl<'a> Packer<'a> {
 
 /// The file name and the content of the npm tarball. npm gives all its files the same fixed time.
 fn npm_tarball(project: &Path) -> Result<(String, Vec<u8>)> {
-    let out = temp_dir_in(&env::temp_dir())?;
+    let out = temp_dir()?;
     run_for_stdout(
         Command::new("npm")
             .args(["pack", "--offline", "--ignore-scripts", "--no-update-notifier"])

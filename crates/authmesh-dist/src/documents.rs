@@ -6,7 +6,7 @@ use std::path::Path;
 
 use crate::binary::{self, Binary};
 use crate::source::{Package, Source};
-use crate::{Error, Result, read, read_text};
+use crate::{Error, Result, read, read_text, temp_dir};
 
 #[derive(Debug)]
 pub(crate) struct Documents {
@@ -24,7 +24,7 @@ impl Documents {
     /// Runs one of the binaries to generate the documents, and collects the licences.
     pub(crate) fn generate(source: &Source, binaries: &[Binary]) -> Result<Self> {
         let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
-        let folder = tempfile::tempdir().map_err(temp_dir_error)?;
+        let folder = temp_dir()?;
         binary::run(binaries, &["man", &folder.path().to_string_lossy()])?;
         let mut man_pages = BTreeMap::new();
         for entry in fs::read_dir(folder.path()).map_err(temp_dir_error)? {
@@ -40,16 +40,11 @@ impl Documents {
             .map(|binary| binary.architecture.target_triple())
             .unwrap_or_default();
         let graph = source.dependency_graph(&target)?;
-        let packages: Vec<&Package> = graph
-            .linked_packages()?
-            .into_values()
-            .map(|(package, _)| package)
-            .collect();
         Ok(Self {
             man_pages,
             completions,
             settings: binary::run(binaries, &["config", "default"])?,
-            licenses: licenses(source, &packages)?,
+            licenses: licenses(source, &graph.linked_packages()?)?,
         })
     }
 }

@@ -1,6 +1,8 @@
 //! The container image: an OCI image layout in a tar file, which container engines load without a registry.
 //!
 //! It contains one static binary, Mozilla's CA certificates, and an unprivileged user. There is no shell.
+//!
+//! umoci cannot write this image: it has no option for Docker's health check, and creates no index of architectures.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

@@ -10,6 +10,7 @@
 //! | [`clients`] | the packages for Node.js and Python |
 //! | [`sbom`] | the list of all components |
 //! | [`source`] | version, commit and dependencies, as git and cargo know them |
+//! | [`tools`] | the programs that write the Debian package, the SBOM and the chart |
 //! | [`tree`] | archives whose bytes depend on nothing but their content |
 //!
 //! Builds are reproducible: timestamps come from the commit, and owners and order are fixed.
@@ -23,6 +24,7 @@ mod documents;
 mod image;
 mod sbom;
 mod source;
+mod tools;
 mod tree;
 
 use std::fmt;
@@ -32,11 +34,13 @@ use std::process::{Command, ExitCode};
 
 use clap::Parser;
 use sha2::{Digest as _, Sha256};
+use tempfile::TempDir;
 
 use crate::binary::Binary;
 use crate::clients::Packer;
 use crate::documents::Documents;
 use crate::source::Source;
+use crate::tools::Tools;
 use crate::tree::Tree;
 
 const AFTER_HELP: &str = "\
@@ -49,7 +53,8 @@ Examples:
 /// Make the program, a Debian package, a container image, the Helm chart, the packages for Node.js and Python, an SBOM
 /// and checksums.
 ///
-/// Needs Linux, a C compiler, git, npm and pip, but no container engine. The same commit and tools give the same bytes.
+/// Needs Linux, a C compiler, git, npm, pip, and Helm 4 or micromamba, but no container engine. The same commit and
+/// tools give the same bytes.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask dist", bin_name = "cargo xtask dist", after_help = AFTER_HELP)]
 struct Options {
@@ -109,6 +114,7 @@ fn run(options: &Options) -> Result<()> {
         return artifacts.write_checksums();
     }
 
+    let tools = Tools::install(&source)?;
     let binaries = if options.program.is_empty() {
         vec![binary::build(&source)?]
     } else {
@@ -125,12 +131,12 @@ fn run(options: &Options) -> Result<()> {
             &format!("{name}.tar.gz"),
             &archive(&name, binary, &documents)?.tar_gz(source.timestamp)?,
         )?;
-        let package = debian::package(&source, binary, &documents)?;
+        let package = debian::package(&tools.cargo_deb, &source, binary, &documents)?;
         artifacts.add(
             &format!("authmesh_{version}_{}.deb", binary.architecture.debian_name()),
             &package,
         )?;
-        let sbom = sbom::generate(&source, binary.architecture)?;
+        let sbom = sbom::generate(&tools.cargo_cyclonedx, &source, binary.architecture)?;
         artifacts.add(&format!("{name}.cdx.json"), sbom.as_bytes())?;
     }
 
@@ -143,7 +149,7 @@ fn run(options: &Options) -> Result<()> {
     )?;
     artifacts.add(&format!("authmesh-{version}-image.tar"), &image.archive)?;
 
-    let chart_archive = chart::package(&source, image_name, &image.digest)?;
+    let chart_archive = chart::package(&tools.helm, &source, image_name, &image.digest)?;
     artifacts.add(&format!("authmesh-{version}-chart.tgz"), &chart_archive)?;
     artifacts.write_checksums()
 }
@@ -183,7 +189,6 @@ impl Artifacts {
             }
             fs::remove_dir_all(folder).map_err(folder_error)?;
         }
-        fs::create_dir_all(folder).map_err(folder_error)?;
         // If this run is interrupted, this file tells the next run that it may empty the folder.
         write(&folder.join(CHECKSUM_FILE), b"")?;
         Ok(Self {
@@ -213,8 +218,16 @@ fn sha256(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
+fn temp_dir() -> Result<TempDir> {
+    tempfile::tempdir().map_err(|error| Error(format!("could not create a temporary folder: {error}")))
+}
+
+/// Also creates the file's folder.
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    fs::write(path, bytes).map_err(|error| Error(format!("could not write {}: {error}", path.display())))
+    let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
+    folder
+        .and_then(|()| fs::write(path, bytes))
+        .map_err(|error| Error(format!("could not write {}: {error}", path.display())))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {

@@ -20,6 +20,8 @@ pub(crate) struct Source {
     /// Time of the commit, in seconds since 1970. It is the modification time of all files in the release.
     pub(crate) timestamp: u64,
     pub(crate) license: String,
+    /// The `Cargo.toml` of each member of the workspace.
+    pub(crate) manifests: Vec<PathBuf>,
 }
 
 /// The dependencies of the `authmesh` binary on one platform, as `cargo metadata` describes them.
@@ -31,12 +33,10 @@ pub(crate) struct Graph {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Package {
-    pub(crate) id: String,
+    id: String,
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) license: Option<String>,
-    pub(crate) description: Option<String>,
-    pub(crate) repository: Option<String>,
     /// The registry that the crate comes from. `None` for the crates of this repository.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
@@ -104,6 +104,11 @@ impl Source {
                 .arg(Path::new(&manifest).join("Cargo.toml"));
         }
         let workspace: Workspace = parse(&run_for_stdout(&mut metadata)?)?;
+        let manifests = workspace
+            .packages
+            .iter()
+            .map(|package| package.manifest_path.clone())
+            .collect();
         let server = workspace
             .packages
             .into_iter()
@@ -137,6 +142,7 @@ impl Source {
             revision,
             timestamp,
             license: server.license.unwrap_or_default(),
+            manifests,
         })
     }
 
@@ -161,8 +167,8 @@ impl Source {
 }
 
 impl Graph {
-    /// The packages whose code is in the binary, by ID, each with the IDs of its own dependencies.
-    pub(crate) fn linked_packages(&self) -> Result<BTreeMap<&str, (&Package, Vec<&str>)>> {
+    /// The packages whose code is in the binary, in the order of their IDs.
+    pub(crate) fn linked_packages(&self) -> Result<Vec<&Package>> {
         let packages: BTreeMap<&str, &Package> = self.packages.iter().map(|p| (p.id.as_str(), p)).collect();
         let nodes: BTreeMap<&str, &Node> = self.resolve.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
         let mut pending: Vec<&str> = self
@@ -180,11 +186,10 @@ impl Graph {
                 return Err(Error(format!("cargo does not describe {id}")));
             };
             let is_normal = |dependency: &&Dependency| dependency.dep_kinds.iter().any(|kind| kind.kind.is_none());
-            let dependencies: Vec<&str> = node.deps.iter().filter(is_normal).map(|dep| dep.pkg.as_str()).collect();
-            pending.extend(&dependencies);
-            packages_by_id.insert(id, (*package, dependencies));
+            pending.extend(node.deps.iter().filter(is_normal).map(|dep| dep.pkg.as_str()));
+            packages_by_id.insert(id, *package);
         }
-        Ok(packages_by_id)
+        Ok(packages_by_id.into_values().collect())
     }
 }
 

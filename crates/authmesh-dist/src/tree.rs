@@ -45,14 +45,6 @@ impl Tree {
         self.0.insert(path.to_owned(), Entry { content, mode, owner });
     }
 
-    pub(crate) fn total_bytes(&self) -> usize {
-        self.0
-            .values()
-            .filter_map(|entry| entry.content.as_ref())
-            .map(Vec::len)
-            .sum()
-    }
-
     /// The archive, with `timestamp` (seconds since 1970) as the time of every entry.
     pub(crate) fn tar(&self, timestamp: u64) -> Result<Vec<u8>> {
         let write_error = |error| Error(format!("could not write an archive: {error}"));

@@ -1,6 +1,5 @@
 //! Tests the packed chart.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
 use authmesh_test_support::process::run;
@@ -29,28 +28,4 @@ fn chart_names_the_image_by_its_digest() {
         image.is_some_and(|line| line.contains("registry.example.com/authmesh@")),
         "{digest} is not in {rendered}"
     );
-}
-
-#[test]
-fn chart_has_the_files_that_helm_packs() {
-    let list = |package: &std::path::Path| -> BTreeSet<String> {
-        let listed = run(Command::new("tar").arg("-tzf").arg(package));
-        listed
-            .lines()
-            .filter(|name| !name.ends_with('/'))
-            .map(str::to_owned)
-            .collect()
-    };
-    let scratch = tempfile::tempdir().unwrap();
-    let chart = concat!(env!("CARGO_MANIFEST_DIR"), "/../../helm/authmesh");
-    run(Command::new(helm3())
-        .args(["package", chart, "--destination"])
-        .arg(scratch.path()));
-    let packed = std::fs::read_dir(scratch.path())
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
-    assert_eq!(list(&file("-chart.tgz")), list(&packed));
 }

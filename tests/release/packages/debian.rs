@@ -94,6 +94,8 @@ async fn debian_package_keeps_revocations_through_an_upgrade() {
     let admin = Port::reserve();
     system.install(&previous(&package, scratch.path()));
     system.configure(&idp.issuer(), &admin);
+    let licenses = system.root.read("usr/share/doc/authmesh/copyright");
+    assert!(licenses.contains("It also contains these crates"), "{licenses}");
 
     let alice = idp.token("alice");
     let bob = idp.token("bob");
