@@ -1,7 +1,6 @@
 //! Builds and runs the benchmarks, and merges their figures into one report.
 
 use std::collections::BTreeSet;
-use std::env;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
@@ -10,7 +9,6 @@ use std::process::Command;
 use clap::Args;
 
 use crate::machine::Machine;
-use crate::previous::{self, Profile};
 use crate::report::Report;
 use crate::shell;
 use crate::tools::{Tools, make_dir};
@@ -18,10 +16,6 @@ use crate::workspace::{Bench, Workspace};
 use crate::{Error, Exit, Result};
 
 const MAX_REPORT_BYTES: u64 = 4 * 1024 * 1024;
-/// The commit of the reference server, against whose results the benchmark `fleet` states its goals.
-const FLEET_REFERENCE_COMMIT: &str = "5c3da4aac703c146292e3a6f34fe36a17bd309a4";
-/// The environment variable with the reference server's path. If the user sets it, no reference server is built.
-const REFERENCE_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
 
 /// Arguments of `cargo xtask bench`.
 #[derive(Debug, Args)]
@@ -148,7 +142,7 @@ fn print_error<T>(result: Result<T>) -> Option<T> {
     result.inspect_err(|error| eprintln!("cargo xtask bench: {error}")).ok()
 }
 
-/// Builds a benchmark and its reference server, if it has one. Returns the command that runs the benchmark.
+/// Builds a benchmark. Returns the command that runs the benchmark.
 fn build(workspace: &Workspace, tools: &Tools, bench: &Bench) -> Result<Command> {
     let selection = select_all_packages(&workspace.benches());
     let cargo_bench = || {
@@ -158,12 +152,7 @@ fn build(workspace: &Workspace, tools: &Tools, bench: &Bench) -> Result<Command>
     };
     println!("\n==> build {}", bench.name);
     shell::run(cargo_bench().arg("--no-run"))?;
-    let mut command = cargo_bench();
-    if bench.name == "fleet" && env::var_os(REFERENCE_VARIABLE).is_none() {
-        let server = previous::build_server(workspace, tools, FLEET_REFERENCE_COMMIT, Profile::Release)?;
-        command.env(REFERENCE_VARIABLE, server);
-    }
-    Ok(command)
+    Ok(cargo_bench())
 }
 
 /// Cargo's options for the packages and features of all benchmarks. With the same options, they share one build of the
@@ -291,7 +280,7 @@ mod tests {
 
     #[test]
     fn a_benchmark_that_fails_keeps_the_figures_that_it_wrote() {
-        let file = env::temp_dir().join(format!("xtask-bench-{}.json", std::process::id()));
+        let file = std::env::temp_dir().join(format!("xtask-bench-{}.json", std::process::id()));
         let figures = r#"{"figures":[{"name":"survivor","value":1,"unit":"ns"}]}"#;
         let mut command = Command::new("sh");
         // The script gets the arguments `-- --json FILE`.

@@ -1,4 +1,4 @@
-//! Builds the server of another commit, for upgrade tests and benchmarks.
+//! Builds the server of the last release, for upgrade tests.
 
 use std::path::PathBuf;
 
@@ -33,12 +33,9 @@ pub(crate) enum Profile {
     Release,
 }
 
+/// Builds the server, unless an earlier call has done so, and returns its path.
 pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: Profile) -> Result<PathBuf> {
-    build_server(workspace, tools, &last_release(workspace, tools)?, profile)
-}
-
-/// Builds the server of a commit, unless an earlier call has done so, and returns its path.
-pub(crate) fn build_server(workspace: &Workspace, tools: &Tools, commit: &str, profile: Profile) -> Result<PathBuf> {
+    let commit = last_release(workspace, tools)?;
     let (profile_name, profile_folder) = match profile {
         Profile::Debug => ("dev", "debug"),
         Profile::Release => ("release", "release"),
@@ -49,7 +46,7 @@ pub(crate) fn build_server(workspace: &Workspace, tools: &Tools, commit: &str, p
         return Ok(program);
     }
     make_dir(&folder)?;
-    let sources = check_out(workspace, tools, commit)?;
+    let sources = check_out(workspace, tools, &commit)?;
     let build = ["build", "--locked", "--package", "authmesh-server"];
     let target = sources.join("target");
     run(shell::cargo()

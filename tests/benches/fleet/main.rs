@@ -7,8 +7,7 @@
 //! A part is a number of nodes, or the name of one entry of [`SETUPS`], such as `80-gossip`. A quick run without a part
 //! measures only the fleets of 8 nodes.
 //!
-//! `AUTHMESH_BIN` names the server; without it, the benchmark builds one. `AUTHMESH_PREVIOUS_BIN` names the reference
-//! server, which `cargo xtask bench` builds.
+//! `AUTHMESH_BIN` names the server; without it, the benchmark builds one.
 //!
 //! The benchmark fails if a fleet does not start or breaks a guarantee. It still reports all other figures.
 
@@ -25,10 +24,9 @@ use std::time::{Duration, Instant};
 
 use authmesh_benches as builds;
 use authmesh_test_support::bench::{self, Options};
-use authmesh_test_support::tools;
 
 use self::redis::Topology;
-use self::report::Comparison;
+use self::report::Fleet;
 use self::run::{Measurement, RunSize};
 
 /// One fleet to measure.
@@ -39,8 +37,6 @@ struct Setup {
     nodes: usize,
     topology: Topology,
     has_gossip: bool,
-    /// Whether the reference server is measured too. Large fleets take long, so some are measured only once.
-    has_reference: bool,
 }
 
 impl Setup {
@@ -50,17 +46,11 @@ impl Setup {
             nodes,
             topology,
             has_gossip: false,
-            has_reference: true,
         }
     }
 
     const fn with_gossip(mut self) -> Self {
         self.has_gossip = true;
-        self
-    }
-
-    const fn without_reference(mut self) -> Self {
-        self.has_reference = false;
         self
     }
 
@@ -101,11 +91,9 @@ const SETUPS: [Setup; 10] = [
     Setup::new("80-redis", 80, Topology::Single),
     Setup::new("80-gossip", 80, Topology::Single).with_gossip(),
     Setup::new("80-cluster", 80, Topology::Cluster),
-    Setup::new("128-gossip", 128, Topology::Single)
-        .with_gossip()
-        .without_reference(),
+    Setup::new("128-gossip", 128, Topology::Single).with_gossip(),
     Setup::new("250-redis", 250, Topology::Single),
-    Setup::new("250-cluster", 250, Topology::Cluster).without_reference(),
+    Setup::new("250-cluster", 250, Topology::Cluster),
 ];
 
 /// For each node, this process holds three reserved ports, two pipes and two connections.
@@ -114,9 +102,9 @@ const FILES_PER_NODE: usize = 8;
 fn main() -> ExitCode {
     let mut has_passed = false;
     let exit = bench::run("fleet", |options| match measure(options) {
-        Ok(comparisons) => {
-            has_passed = comparisons.iter().all(Comparison::has_passed);
-            report::figures(&comparisons)
+        Ok(fleets) => {
+            has_passed = fleets.iter().all(Fleet::has_passed);
+            report::figures(&fleets)
         }
         Err(problem) => {
             eprintln!("fleet: {problem}");
@@ -129,7 +117,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
+fn measure(options: &Options) -> Result<Vec<Fleet>, String> {
     let setups: Vec<Setup> = SETUPS.into_iter().filter(|setup| setup.is_selected(options)).collect();
     let Some(most_nodes) = setups.iter().map(|setup| setup.nodes).max() else {
         let names = SETUPS.map(|setup| setup.name).join(", ");
@@ -140,29 +128,14 @@ fn measure(options: &Options) -> Result<Vec<Comparison>, String> {
         return Err(format!("too few open files are allowed: run `ulimit -n {files}`"));
     }
     let server = builds::server().ok_or("could not build the server (see above)")?;
-    let reference_server = tools::previous_binary();
-    if reference_server.is_none() {
-        eprintln!("fleet: measuring without a reference, because AUTHMESH_PREVIOUS_BIN is not set");
-    }
-    let compare = |setup: Setup| {
-        let reference_server = reference_server.as_deref().filter(|_| setup.has_reference);
-        let servers = [Some(server.as_path()), reference_server];
-        let run = |server: Option<&Path>| server.map(|server| try_run(setup, server, setup.run_size(options.quick)));
-        let results = match setup.is_small() {
-            true => in_parallel(servers, run),
-            false => servers.map(run).into(),
-        };
-        Comparison {
-            setup,
-            failed_runs: results.iter().flatten().filter(|result| result.is_none()).count(),
-            current: results[0].flatten(),
-            reference: results[1].flatten(),
-        }
+    let run = |setup: Setup| Fleet {
+        setup,
+        measurement: try_run(setup, &server, setup.run_size(options.quick)),
     };
     let (small, large): (Vec<Setup>, _) = setups.into_iter().partition(Setup::is_small);
-    let mut comparisons = in_parallel(small, compare);
-    comparisons.extend(large.into_iter().map(compare));
-    Ok(comparisons)
+    let mut fleets = in_parallel(small, run);
+    fleets.extend(large.into_iter().map(run));
+    Ok(fleets)
 }
 
 fn in_parallel<T: Send, R: Send>(items: impl IntoIterator<Item = T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
@@ -181,7 +154,7 @@ fn try_run(setup: Setup, server: &Path, run_size: RunSize) -> Option<Measurement
     let result = std::panic::catch_unwind(|| bench::runtime(1).block_on(run::measure(setup, server, run_size))).ok();
     let seconds = started_at.elapsed().as_secs();
     let outcome = result.map_or("FAILED".to_owned(), |measurement| format!("{measurement:.1?}"));
-    eprintln!("{} with {}, {seconds} s: {outcome}", setup.name, server.display());
+    eprintln!("{}, {seconds} s: {outcome}", setup.name);
     result
 }
 

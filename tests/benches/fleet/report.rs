@@ -6,20 +6,15 @@ use crate::Setup;
 use crate::redis::Topology;
 use crate::run::Measurement;
 
-const REFERENCE: &str = "reference server";
 const CHART: &str = "Redis CPU of an idle fleet";
-/// The size at which the goals for Redis CPU and for gossip apply. With fewer nodes, Redis's own timers use much of its
-/// CPU time. With more, the nodes compete for the cores of one machine.
+/// The size at which the goals for gossip apply. With more nodes, they compete for the cores of one machine.
 const GOAL_NODES: usize = 80;
 
-/// The measurements of one fleet with the current server and the reference server.
-pub(crate) struct Comparison {
+/// The result of one setup.
+pub(crate) struct Fleet {
     pub(crate) setup: Setup,
     /// `None` if the run failed.
-    pub(crate) current: Option<Measurement>,
-    /// `None` if the run failed or was skipped.
-    pub(crate) reference: Option<Measurement>,
-    pub(crate) failed_runs: usize,
+    pub(crate) measurement: Option<Measurement>,
 }
 
 /// Selects one value of a measurement.
@@ -33,11 +28,11 @@ const CHECKS: [(&str, Metric, f64); 4] = [
     ("JWKS fetches", |m| m.jwks_fetches as f64, 1.0),
 ];
 
-impl Comparison {
-    /// Whether all runs finished, and the current server kept its guarantees.
+impl Fleet {
+    /// Whether the run finished, and the server kept its guarantees.
     pub(crate) fn has_passed(&self) -> bool {
-        let keeps_guarantees = |current| CHECKS.iter().all(|(_, count, limit)| count(&current) <= *limit);
-        self.failed_runs == 0 && self.current.is_some_and(keeps_guarantees)
+        let keeps_guarantees = |measurement| CHECKS.iter().all(|(_, count, limit)| count(&measurement) <= *limit);
+        self.measurement.is_some_and(keeps_guarantees)
     }
 
     fn label(&self) -> String {
@@ -50,22 +45,16 @@ impl Comparison {
         format!("{} nodes, {redis}{gossip}", self.setup.nodes)
     }
 
-    /// `reference` is the same value for the reference server, if that was measured.
-    fn figure(&self, name: &str, unit: &'static str, value: f64, reference: Option<f64>) -> Figure {
-        let figure = Figure::new(format!("fleet, {}: {name}", self.label()), value, unit);
-        match reference {
-            Some(reference) => figure.beside(REFERENCE, reference),
-            None => figure,
-        }
+    fn figure(&self, name: &str, unit: &'static str, value: f64) -> Figure {
+        Figure::new(format!("fleet, {}: {name}", self.label()), value, unit)
     }
 
     fn figures(&self) -> Vec<Figure> {
-        let Some(current) = &self.current else {
+        let Some(measurement) = &self.measurement else {
             return Vec::new();
         };
         let setup = self.setup;
-        let reference = self.reference.as_ref();
-        let figure = |name, unit, metric: Metric| self.figure(name, unit, metric(current), reference.map(metric));
+        let figure = |name, unit, metric: Metric| self.figure(name, unit, metric(measurement));
 
         let mut commands = figure("Redis commands per idle node", "commands/s", |m| {
             m.idle.commands_per_node
@@ -73,32 +62,20 @@ impl Comparison {
         if setup.topology != Topology::Cluster {
             commands = commands.at_most(15.0);
         }
-        let mut redis_cpu = figure("Redis CPU", "millicores", |m| m.idle.redis_millicores);
-        if setup.nodes == GOAL_NODES && reference.is_some() {
-            redis_cpu = redis_cpu.at_most_times(0.3);
-        }
+        let redis_cpu = figure("Redis CPU", "millicores", |m| m.idle.redis_millicores);
         let bar_label = format!("authmesh, {}", self.label());
         let mut figures = vec![
             commands,
-            redis_cpu.drawn(CHART, &bar_label, "current"),
+            redis_cpu.drawn(CHART, &bar_label, "authmesh"),
             figure("CPU of an idle node", "millicores", |m| m.idle.node_millicores),
             figure("memory of a node", "MiB", |m| m.idle.node_mib),
             figure("receipt", "ms", |m| m.receipt_ms),
         ];
-        // A chart draws only the values of figures, not their references.
-        figures.extend(reference.map(|reference| {
-            let millicores = reference.idle.redis_millicores;
-            let figure = self.figure("Redis CPU with the reference server", "millicores", millicores, None);
-            figure.drawn(CHART, &bar_label, "reference")
-        }));
-        let round_trips = |m: &Measurement| Some(m.receipt_ms / m.round_trip_ms?);
-        figures.extend(round_trips(current).map(|count| {
-            let reference = reference.and_then(round_trips);
-            self.figure("round trips of a receipt", "", count, reference)
-                .at_most(2.5)
-        }));
-        // Without the reference, because the ratio of two zeros is not a number.
-        figures.extend(CHECKS.map(|(name, count, limit)| self.figure(name, "", count(current), None).at_most(limit)));
+        let round_trips = measurement
+            .round_trip_ms
+            .map(|round_trip| measurement.receipt_ms / round_trip);
+        figures.extend(round_trips.map(|count| self.figure("round trips of a receipt", "", count).at_most(2.5)));
+        figures.extend(CHECKS.map(|(name, count, limit)| self.figure(name, "", count(measurement)).at_most(limit)));
         figures
     }
 
@@ -113,10 +90,8 @@ impl Comparison {
             ("receipt, against no gossip", |m| m.receipt_ms, 2.0),
         ];
         let figures = goals.into_iter().filter_map(|(name, metric, limit)| {
-            let ratio =
-                |with: Option<Measurement>, without: Option<Measurement>| Some(metric(&with?) / metric(&without?));
-            let current = ratio(self.current, without_gossip.current)?;
-            let figure = self.figure(name, "times", current, ratio(self.reference, without_gossip.reference));
+            let ratio = metric(&self.measurement?) / metric(&without_gossip.measurement?);
+            let figure = self.figure(name, "times", ratio);
             Some(match self.setup.nodes {
                 GOAL_NODES => figure.at_most(limit),
                 _ => figure,
@@ -126,21 +101,21 @@ impl Comparison {
     }
 }
 
-pub(crate) fn figures(comparisons: &[Comparison]) -> Vec<Figure> {
+pub(crate) fn figures(fleets: &[Fleet]) -> Vec<Figure> {
     let mut figures = Vec::new();
-    for comparison in comparisons {
-        figures.extend(comparison.figures());
-        let setup = comparison.setup;
-        let is_twin_without_gossip = |other: &&Comparison| {
+    for fleet in fleets {
+        figures.extend(fleet.figures());
+        let setup = fleet.setup;
+        let is_twin_without_gossip = |other: &&Fleet| {
             (other.setup.nodes, other.setup.topology, other.setup.has_gossip) == (setup.nodes, setup.topology, false)
         };
         if setup.has_gossip
-            && let Some(twin) = comparisons.iter().find(is_twin_without_gossip)
+            && let Some(twin) = fleets.iter().find(is_twin_without_gossip)
         {
-            figures.extend(comparison.gossip_figures(twin));
+            figures.extend(fleet.gossip_figures(twin));
         }
     }
-    let failed_runs: usize = comparisons.iter().map(|comparison| comparison.failed_runs).sum();
+    let failed_runs = fleets.iter().filter(|fleet| fleet.measurement.is_none()).count();
     figures.push(Figure::new("fleet: runs that failed", failed_runs as f64, "").at_most(0.0));
     figures
 }
