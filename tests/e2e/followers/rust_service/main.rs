@@ -30,7 +30,7 @@ async fn main() -> Result<(), Error> {
     if let Ok(issuer) = var("OPAQUE_ISSUER") {
         let client = ClientAuth::client_secret_basic("authmesh", "a-secret-at-the-provider")?;
         let mut rules = UpstreamRules::for_audiences([AUDIENCE]);
-        rules.lifetime = Duration::from_secs(var("LIFETIME")?.trim_end_matches('s').parse()?);
+        rules.lifetime = humantime::parse_duration(&var("LIFETIME")?)?;
         builder = builder.upstream(
             &issuer,
             Arc::new(Introspection::discover(&issuer, client, &http)?),
