@@ -149,10 +149,20 @@ mod base {
 /// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::base::atomic_file::replace_file;
+    pub use crate::base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
+    pub use crate::base::reports::{Outage, Topic, client_address, without_tokens};
+    pub use crate::base::telemetry::{RolloutCounters, RolloutResult};
+    pub use crate::base::text::{self, claim_text};
     pub use crate::cluster::cache::{InsertOutcome, count_refusal, insert_with_outcome};
     pub use crate::mesh::builder::implicit_snapshot::{with_former_snapshot, with_implicit_snapshot};
     pub use crate::mesh::handle::await_spare_time;
+    pub use crate::revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules};
+    pub use crate::revoke::revoker::API_KEYS_SUFFIX;
+    pub use crate::revoke::sign_out;
     pub use crate::verify::claims::check_unsigned_payload;
+    pub use crate::verify::verifier::RetainedVerification;
+    pub use crate::verify::verifier::{Refusal, TokenWatch};
 }
 
 #[doc(hidden)]
@@ -166,22 +176,12 @@ pub use authmesh_proto::crypto::{KeyRing, KeyRingError};
 pub use authmesh_proto::gossip::GossipConfig;
 pub use authmesh_proto::keys::KeyPolicy;
 pub use authmesh_proto::log_reader::LogReaderConfig;
-#[doc(hidden)]
-pub use base::atomic_file::replace_file;
 pub use base::error::{BatchError, BuildError, CacheError, Fault, RevokeError, VerifyError, WriteError};
 pub use base::keyring;
-#[doc(hidden)]
-pub use base::problems::{PROBLEM_KINDS, ProblemKind, ProblemLine};
 pub use base::problems::{Problem, Severity};
-#[doc(hidden)]
-pub use base::reports::{Outage, Topic, client_address, without_tokens};
 pub use base::telemetry::{
     Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, NamespaceStats, metrics,
 };
-#[doc(hidden)]
-pub use base::telemetry::{RolloutCounters, RolloutResult};
-#[doc(hidden)]
-pub use base::text::{self, claim_text};
 pub use cluster::cache::{Cache, CacheRead, CacheValue, Namespace, WriteOptions, WriteOutcome};
 pub use cluster::capacity::CacheMemory;
 pub use cluster::node::{Coherence, GossipHealth, GossipStats, Member, WhenBlind};
@@ -191,18 +191,12 @@ pub use mesh::handle::{AuthMesh, Health, RedisHealth, Stats, Status, Validations
 pub use mesh::observer::{
     ComparisonCounts, ConsistencyReport, Findings, Inconsistency, InconsistencyDetail, ObserveError, ObserveOptions,
 };
-#[doc(hidden)]
-pub use revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules};
 pub use revoke::logout::{LogoutError, LogoutRules};
-#[doc(hidden)]
-pub use revoke::revoker::API_KEYS_SUFFIX;
 pub use revoke::revoker::{
     BulkProgress, BulkRevocation, Claim, Client, CommitState, Confirm, Confirmer, JwtId, ParseRevocationIdError,
     PendingRevocation, Receipt, RevocationBatch, RevocationId, RevocationInfo, RevocationPage, RevocationQuery,
     RevocationRequest, Session, SigningKey, Subject, Target, Token, WholeIssuer,
 };
-#[doc(hidden)]
-pub use revoke::sign_out;
 pub use revoke::sign_out::{
     Effect as SignOutEffect, EffectStatus, PendingSignOut, ProviderResponse, ProviderSessions, SignOutError,
     SignOutProvider, SignOutReceipt,
@@ -215,13 +209,8 @@ pub use verify::misses::{MissCause, MissReport};
 pub use verify::policy::{ClaimNames, ClaimRule, Policy, Rules};
 pub use verify::recheck::RecheckStatus;
 pub use verify::verdict::{ClaimsError, EndReason, Level, Outcome, Verdict, Verification, VerifiedBy};
-/// For middleware.
-#[doc(hidden)]
-pub use verify::verifier::RetainedVerification;
 pub use verify::verifier::{
     AgeLimit, Decision, ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck,
     ExplainedRevocation, ExplainedTime, Explanation, Verifier,
 };
-#[doc(hidden)]
-pub use verify::verifier::{Refusal, TokenWatch};
 pub use verify::{offline, possession};

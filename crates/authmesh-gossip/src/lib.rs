@@ -38,7 +38,11 @@ mod testing;
 
 pub use adapter::SwimGossip;
 pub use builder::WithSwim;
-#[doc(hidden)]
-pub use config::SeedError;
 pub use config::{ConfigError, GossipConfig};
 pub use packet_filter::PacketFilter;
+
+/// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::config::SeedError;
+}

@@ -3,9 +3,9 @@
 use std::io::Read as _;
 use std::time::{Instant, SystemTime};
 
+use authmesh_core::internal::text;
 use authmesh_core::jose::json;
 use authmesh_core::ports::UpstreamFault;
-use authmesh_core::text;
 use flate2::read::MultiGzDecoder;
 use reqwest::header::{ACCEPT, CACHE_CONTROL, HeaderMap, IF_NONE_MATCH, LOCATION};
 use reqwest::{RequestBuilder, Response, StatusCode};

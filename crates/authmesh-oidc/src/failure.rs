@@ -158,7 +158,7 @@ fn is_certificate_error(error: &(dyn Error + 'static)) -> bool {
 pub(crate) fn root_cause(error: &reqwest::Error) -> String {
     match causes(error).last() {
         Some(inner) if !inner.is::<reqwest::Error>() => {
-            authmesh_core::text::tls_in_words(&one_line(&inner.to_string()))
+            authmesh_core::internal::text::tls_in_words(&one_line(&inner.to_string()))
         }
         _ => "no further cause is known".to_owned(),
     }

@@ -100,9 +100,13 @@ mod userinfo;
 pub use builder::WithOidc;
 pub use client::{HttpClient, HttpClientBuilder, HttpClientError};
 pub use credentials::{AssertionAudience, ClientAuth, CredentialError, PrivateKeyJwt, SigningKey};
-#[doc(hidden)]
-pub use failure::FailureCause;
 pub use introspection::{Introspection, SignedResponses};
 pub use sign_out::{SignOut, SignOutOutcome};
 pub use source::HttpKeySource;
 pub use userinfo::UserInfo;
+
+/// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::failure::FailureCause;
+}

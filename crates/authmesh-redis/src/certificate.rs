@@ -1,6 +1,6 @@
 //! Validates a client certificate without connecting.
 
-use authmesh_core::text::tls_in_words;
+use authmesh_core::internal::text::tls_in_words;
 use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};

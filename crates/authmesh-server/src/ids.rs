@@ -4,7 +4,7 @@
 //! A heuristic never blocks a sign-out. Only an empty or overlong ID or a whole token is rejected, and other mistakes
 //! cause a warning.
 
-use authmesh_core::text::{id, is_placeholder, unquote};
+use authmesh_core::internal::text::{id, is_placeholder, unquote};
 
 /// Returns why the ID cannot be revoked.
 pub(crate) fn find_error(raw_id: &str) -> Option<&'static str> {

@@ -1,6 +1,7 @@
 //! Lets a node without the token table find out whether a revoked token has a record that must be updated too.
 
-use authmesh_core::{API_KEYS_SUFFIX, AuthMesh};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::API_KEYS_SUFFIX;
 use authmesh_proto::time::Unix;
 
 use crate::cache::is_announced;

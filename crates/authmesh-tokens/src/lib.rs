@@ -61,35 +61,29 @@ mod tokens;
 mod uses;
 mod value;
 
-#[doc(hidden)]
-pub use access::Access;
-#[doc(hidden)]
-pub use elsewhere::Elsewhere;
 pub use error::{Error, PartialEffect, Refusal};
 pub use new::NewToken;
 pub use record::Record;
-#[doc(hidden)]
-pub use record::SERVICE_SCOPE_PREFIX;
 pub use signing::{Claims, SigningAlgorithm};
-#[doc(hidden)]
-pub use store::PostgresUrl;
 #[cfg(feature = "sql")]
 pub use store::{Connection, SqlStore};
 pub use store::{MemoryStore, NEVER, Row, Store, StoreError, Sweep, conformance};
 pub use table::{Audiences, Table, WithTokens};
-#[doc(hidden)]
-pub use tokens::{Consumption, ImportOutcome, RemoteRecords, ScanReport};
 pub use tokens::{
     EarlierRevocation, ImportedKey, IssuedToken, RestoreOutcome, RevocationTarget, RevokeOutcome, RotationOutcome,
     Tokens, UnusedPage,
 };
 pub use uses::{KeyUse, KeyUses};
-#[doc(hidden)]
-pub use value::{MAX_PREFIX_BYTES, is_valid_prefix};
 pub use value::{ParseTokenIdError, TokenId, Value};
 
 /// Items that only authmesh's own crates share. The SDK does not export them, and any release may change them.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::Access;
+    pub use crate::elsewhere::Elsewhere;
+    pub use crate::record::SERVICE_SCOPE_PREFIX;
+    pub use crate::store::PostgresUrl;
     pub use crate::tokens::import_keys;
+    pub use crate::tokens::{Consumption, ImportOutcome, RemoteRecords, ScanReport};
+    pub use crate::value::{MAX_PREFIX_BYTES, is_valid_prefix};
 }

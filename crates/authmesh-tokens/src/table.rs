@@ -5,10 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
+use authmesh_core::internal::API_KEYS_SUFFIX;
 use authmesh_core::keyring;
 use authmesh_core::ports::Clock;
 use authmesh_core::setup::reload::WatchedFiles;
-use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
+use authmesh_core::{AuthMesh, BuildError, Builder, KeyRing, Rules, UpstreamRules};
 use opentelemetry::metrics::Meter;
 
 use crate::clock::TableClock;

@@ -9,8 +9,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use authmesh_core::internal::RetainedVerification;
 use authmesh_core::possession::RequestProof;
-use authmesh_core::{RetainedVerification, Verification, Verifier, VerifyError};
+use authmesh_core::{Verification, Verifier, VerifyError};
 use bytes::Bytes;
 use http::header::{
     AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, COOKIE, HOST, SEC_WEBSOCKET_PROTOCOL, USER_AGENT, VARY,

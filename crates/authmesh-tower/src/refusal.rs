@@ -1,7 +1,8 @@
 //! Logs rejected requests, if the node is configured to
 //! ([`Builder::log_refusals`](authmesh_core::Builder::log_refusals)).
 
-use authmesh_core::{Refusal, Verifier};
+use authmesh_core::Verifier;
+use authmesh_core::internal::Refusal;
 use http::header::HOST;
 
 use crate::bearer::{self, TokenSource};

@@ -9,8 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use authmesh_core::internal::{RetainedVerification, TokenWatch};
 use authmesh_core::possession::RequestProof;
-use authmesh_core::{RetainedVerification, TokenWatch, Verdict, Verification, Verifier, VerifyError};
+use authmesh_core::{Verdict, Verification, Verifier, VerifyError};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 

@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use authmesh_core::{EndReason, TokenWatch};
+use authmesh_core::EndReason;
+use authmesh_core::internal::TokenWatch;
 use futures_core::Stream;
 use futures_core::future::BoxFuture;
 use http::Method;

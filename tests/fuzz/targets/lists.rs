@@ -1,7 +1,7 @@
 //! `authmesh revoke --from` neither invents an ID nor drops one silently, and reads IDs back from every format.
 #![cfg_attr(fuzzing, no_main)]
 
-use authmesh_core::text::{decode, unquote};
+use authmesh_core::internal::text::{decode, unquote};
 use authmesh_fuzz::seeds::literals;
 use authmesh_fuzz::to_utf16;
 use authmesh_server::parsers::{List, is_json, read_list};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, Follower, FollowerCall, FollowerRules, KeyPolicy, Subject};
+use authmesh_core::internal::{Follower, FollowerCall, FollowerRules};
+use authmesh_core::{AuthMesh, KeyPolicy, Subject};
 use authmesh_testkit::{TestClock, TestIssuer};
 use serde_json::{Value, json};
 

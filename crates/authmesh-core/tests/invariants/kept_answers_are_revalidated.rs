@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use authmesh_core::internal::RetainedVerification;
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{EndReason, Outcome, RetainedVerification, Rules, Subject, Verifier, VerifyError, WhenBlind};
+use authmesh_core::{EndReason, Outcome, Rules, Subject, Verifier, VerifyError, WhenBlind};
 use serde_json::json;
 
 use crate::support::{

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::sign_out::{CallerScope, CallerSignOut};
+use authmesh_core::internal::sign_out::{CallerScope, CallerSignOut};
 use authmesh_core::{Claim, EffectStatus, OwnTokens, Rules, SignOutReceipt, Subject, Token};
 use authmesh_testkit::{TestClock, TestMesh};
 use serde_json::{Value, json};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_core::{FollowerRules, Verifier};
+use authmesh_core::Verifier;
+use authmesh_core::internal::FollowerRules;
 use serde_json::{Value, json};
 
 use super::setup::{Condition, LIFETIME, RecheckSetup, SECOND};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use authmesh_core::internal::TokenWatch;
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::{AuthMesh, EndReason, Subject, TokenWatch};
+use authmesh_core::{AuthMesh, EndReason, Subject};
 use serde_json::json;
 use tokio::task::JoinHandle;
 

@@ -347,7 +347,7 @@ pub(crate) fn held_load(value: CacheValue<String>) -> (impl FnOnce() -> Loading 
 
 /// Signs a user out by ID, and returns what the receipt says about clocks.
 pub(crate) async fn clock_effects(mesh: &AuthMesh, issuer: &TestIssuer) -> Vec<authmesh_core::EffectStatus> {
-    use authmesh_core::sign_out::{SignOutRequest, Wait};
+    use authmesh_core::internal::sign_out::{SignOutRequest, Wait};
     let request = SignOutRequest::new(authmesh_core::Subject::new(issuer.url(), "zoe").into());
     let receipts = mesh.sign_outs().sign_out(vec![request], Wait::default()).await.unwrap();
     let effects = receipts[0].list_effects().into_iter();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use authmesh_core::text;
+use authmesh_core::internal::text;
 use hyper_util::client::proxy::matcher::Matcher;
 use parking_lot::RwLock;
 use reqwest::Certificate;

@@ -324,7 +324,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let token = TokenFileCache::default();
         let path = folder.path().join("token");
-        let read = || token.read(&path, authmesh_core::text::token);
+        let read = || token.read(&path, authmesh_core::internal::text::token);
         read().unwrap_err();
         for (text, used) in [("one\n", "one"), ("", "one"), ("two", "two")] {
             std::fs::write(&path, text).unwrap();

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use authmesh_core::clock::SystemClock;
+use authmesh_core::internal::text;
 use authmesh_core::jose::json;
 use authmesh_core::ports::{Clock as _, UpstreamError};
-use authmesh_core::text;
 use parking_lot::RwLock;
 use reqwest::StatusCode;
 use reqwest::header::HeaderValue;

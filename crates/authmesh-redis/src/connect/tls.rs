@@ -7,8 +7,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use authmesh_core::internal::text;
 use authmesh_core::ports::PortError;
-use authmesh_core::text;
 use redis::io::tcp::TcpSettings;
 use redis::io::tcp::socket2::SockRef;
 use tokio::net::{TcpStream, lookup_host};

@@ -4,8 +4,8 @@ use std::error::Error;
 use std::io;
 use std::sync::Arc;
 
+use authmesh_core::internal::text::tls_in_words;
 use authmesh_core::ports::PortError;
-use authmesh_core::text::tls_in_words;
 use redis::RedisError;
 use tokio_rustls::rustls::{self, AlertDescription, CertificateError};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use authmesh_core::internal::sign_out::{RecordQuery, RecordsResponse, RevokedRecords, TokenRecords};
 use authmesh_core::ports::{BoxFuture, UpstreamError, UpstreamFault};
-use authmesh_core::sign_out::{RecordQuery, RecordsResponse, RevokedRecords, TokenRecords};
 use authmesh_core::{ProviderResponse, ProviderSessions, SignOutProvider};
 use parking_lot::Mutex;
 use tokio::time::Instant;

@@ -6,11 +6,11 @@ use std::str::FromStr as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::internal::text::tls_in_words;
 use authmesh_core::ports::BoxFuture;
 use authmesh_core::setup::certificates::ClientCertificate;
 use authmesh_core::setup::file::check_password;
 use authmesh_core::setup::reload::WatchedFiles;
-use authmesh_core::text::tls_in_words;
 use authmesh_proto::time::Unix;
 use sqlx::error::DatabaseError;
 use sqlx::migrate::MigrateError;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use authmesh_core::{WriteOptions, text};
+use authmesh_core::WriteOptions;
+use authmesh_core::internal::text;
 use authmesh_proto::time::Unix;
 use hex::FromHex as _;
 use serde_json::Value as Json;

@@ -4,9 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use authmesh_core::internal::API_KEYS_SUFFIX;
+use authmesh_core::internal::sign_out::{RecordQuery, RecordSelector, RecordsResponse, RevokedRecords, TokenRecords};
 use authmesh_core::ports::BoxFuture;
-use authmesh_core::sign_out::{RecordQuery, RecordSelector, RecordsResponse, RevokedRecords, TokenRecords};
-use authmesh_core::{API_KEYS_SUFFIX, AuthMesh, RevocationRequest, WriteOptions};
+use authmesh_core::{AuthMesh, RevocationRequest, WriteOptions};
 use authmesh_proto::time::Unix;
 use tokio::time::{Instant, timeout_at};
 

@@ -8,7 +8,8 @@ use authmesh_core::ports::Clock as _;
 use authmesh_core::proto::crypto::{Namer, ScopeKind};
 use authmesh_core::{Namespace, Rules};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tokens::{Elsewhere, MemoryStore, RevocationTarget, Table, WithTokens as _};
+use authmesh_tokens::internal::Elsewhere;
+use authmesh_tokens::{MemoryStore, RevocationTarget, Table, WithTokens as _};
 
 use crate::setup::{AUDIENCE, ISSUER, rarely_polling};
 

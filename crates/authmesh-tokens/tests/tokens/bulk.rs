@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_core::Session;
-use authmesh_core::sign_out::{RecordSelector, SignOutRequest, Wait};
+use authmesh_core::internal::sign_out::{RecordSelector, SignOutRequest, Wait};
 use authmesh_testkit::eventually;
 use authmesh_tokens::{NewToken, Row, Store as _, TokenId};
 use serde_json::{Value, json};

@@ -7,10 +7,9 @@ use std::time::Duration;
 use authmesh_core::VerifyError;
 use authmesh_test_support::eventually;
 use authmesh_test_support::postgres::Postgres;
-use authmesh_tokens::internal::import_keys;
+use authmesh_tokens::internal::{ImportOutcome, import_keys};
 use authmesh_tokens::{
-    EarlierRevocation, Error, ImportOutcome, ImportedKey, MemoryStore, NEVER, NewToken, Row, SqlStore, Store as _,
-    Table, TokenId,
+    EarlierRevocation, Error, ImportedKey, MemoryStore, NEVER, NewToken, Row, SqlStore, Store as _, Table, TokenId,
 };
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use authmesh_core::WholeIssuer;
-use authmesh_core::sign_out::RecordSelector;
+use authmesh_core::internal::sign_out::RecordSelector;
 use authmesh_testkit::Op;
 use authmesh_tokens::Store as _;
 

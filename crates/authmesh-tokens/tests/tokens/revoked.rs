@@ -8,8 +8,9 @@ use authmesh_core::ports::Clock as _;
 use authmesh_core::{AuthMesh, JwtId, Rules, Session, Subject, Token, VerifyError};
 use authmesh_test_support::eventually;
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
+use authmesh_tokens::internal::Elsewhere;
 use authmesh_tokens::{
-    Claims, Elsewhere, MemoryStore, NewToken, Refusal, RevocationTarget, Store, Table, TokenId, WithTokens as _,
+    Claims, MemoryStore, NewToken, Refusal, RevocationTarget, Store, Table, TokenId, WithTokens as _,
 };
 
 use crate::links::refused;

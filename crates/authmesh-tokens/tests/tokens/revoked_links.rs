@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use authmesh_core::Subject;
-use authmesh_core::sign_out::Wait;
+use authmesh_core::internal::sign_out::Wait;
 use authmesh_testkit::eventually;
 use authmesh_tokens::{NewToken, Refusal};
 

@@ -1,6 +1,7 @@
 //! A token that is created, imported or signed passes verification. Any other is refused at once.
 
-use authmesh_tokens::{Access, Claims, Error, ImportedKey, MemoryStore, NewToken, Table};
+use authmesh_tokens::internal::Access;
+use authmesh_tokens::{Claims, Error, ImportedKey, MemoryStore, NewToken, Table};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -4,8 +4,9 @@
 //! booleans are written as in JSON. An object becomes the list of its keys. The header is empty if the claim is absent,
 //! or is a list that contains an object or a list.
 
-use authmesh_core::text::claim_values;
-use authmesh_core::{Verdict, claim_text};
+use authmesh_core::Verdict;
+use authmesh_core::internal::claim_text;
+use authmesh_core::internal::text::claim_values;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde_json::Value;
 

@@ -18,7 +18,7 @@ mod tests;
 
 use std::time::Duration;
 
-use authmesh_core::text::is_pointer;
+use authmesh_core::internal::text::is_pointer;
 use authmesh_core::{ClaimNames, Verdict, Verifier, claim_has};
 use serde_json::Value;
 

@@ -9,8 +9,9 @@ mod tests;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once, OnceLock};
 
+use authmesh_core::internal::{RolloutCounters, RolloutResult};
 use authmesh_core::possession::Presentation;
-use authmesh_core::{RolloutCounters, RolloutResult, Verification, Verifier, VerifyError};
+use authmesh_core::{Verification, Verifier, VerifyError};
 
 use crate::policy::PolicyError;
 

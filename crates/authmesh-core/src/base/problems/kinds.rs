@@ -54,9 +54,9 @@ macro_rules! problem_kinds {
         recovery: $recovery:literal,
     })*) => {
         $(#[$attribute])*
-        $visibility const $all: &[&$crate::ProblemKind] = &[$($constant),*];
+        $visibility const $all: &[&$crate::internal::ProblemKind] = &[$($constant),*];
 
-        $(pub(crate) const $constant: &$crate::ProblemKind = &$crate::ProblemKind {
+        $(pub(crate) const $constant: &$crate::internal::ProblemKind = &$crate::internal::ProblemKind {
             name: $name,
             severity: $crate::Severity::$severity,
             delay: ::std::time::Duration::from_secs(0 $(+ $delay)?),

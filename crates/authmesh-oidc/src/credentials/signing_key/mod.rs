@@ -15,9 +15,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use authmesh_core::internal::text;
 use authmesh_core::jose::Algorithm;
 use authmesh_core::jose::pair::{Key, KeyPair};
-use authmesh_core::text;
 
 use super::CredentialError;
 

@@ -126,5 +126,5 @@ pub(crate) fn root_cause(error: &reqwest::Error) -> String {
     } else {
         ""
     };
-    sanitize(&authmesh_core::text::tls_in_words(&cause)) + advice
+    sanitize(&authmesh_core::internal::text::tls_in_words(&cause)) + advice
 }

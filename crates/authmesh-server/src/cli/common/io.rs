@@ -6,8 +6,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::VerifyError;
+use authmesh_core::internal::text;
 use authmesh_core::proto::time::Unix;
-use authmesh_core::text;
 use tokio::runtime::Runtime;
 
 use super::text::sanitize;

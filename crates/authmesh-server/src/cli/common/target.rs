@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use authmesh_core::text::unquote;
+use authmesh_core::internal::text::unquote;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde_json::{Map, Value};

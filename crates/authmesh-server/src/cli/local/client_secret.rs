@@ -121,7 +121,7 @@ fn advice_if_unlisted(config: &Config, name: &str, args: &ClientSecretArgs) -> O
 }
 
 fn write_secret(path: &Path, secret: &str) -> Result<(), Failure> {
-    authmesh_core::replace_file(path, ".tmp", 0o600, |mut file| writeln!(file, "{secret}"))
+    authmesh_core::internal::replace_file(path, ".tmp", 0o600, |mut file| writeln!(file, "{secret}"))
         .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))
 }
 

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::time::Duration;
 
-use authmesh_core::text;
+use authmesh_core::internal::text;
 use clap::Args;
 use serde::Deserialize;
 use serde_json::json;

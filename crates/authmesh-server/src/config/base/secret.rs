@@ -2,8 +2,8 @@
 
 use std::fmt;
 
+use authmesh_core::internal::text::is_placeholder;
 use authmesh_core::setup::values::{PLACEHOLDER_ERROR, parse_password};
-use authmesh_core::text::is_placeholder;
 
 use super::rules;
 

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use authmesh_core::internal::text;
 use authmesh_core::setup::file::ReadError;
 pub(crate) use authmesh_core::setup::file::{file_content, open_regular, read_regular, read_text};
-use authmesh_core::text;
 
 use super::problem::{ConfigProblem, Location};
 

@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
+use authmesh_core::internal::text::{self, unquote};
 use authmesh_core::jose::json::deserialize;
-use authmesh_core::text::{self, unquote};
 use authmesh_core::{KeyPolicy, UpstreamRules};
 use authmesh_oidc::SigningKey;
 use authmesh_oidc::presets::Provider;

@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
+use authmesh_core::internal::text::unquote;
 use authmesh_core::setup::file::read_password;
-use authmesh_core::text::unquote;
 use authmesh_redis::RedisConfig;
 
 use super::common::reject_settings_of_disabled_section;

@@ -1,7 +1,7 @@
 //! Checks the section `[tokens]`.
 
 use authmesh_core::keyring;
-use authmesh_tokens::PostgresUrl;
+use authmesh_tokens::internal::PostgresUrl;
 
 use super::common::{check_port, reject_settings_of_disabled_section};
 use super::redis::check_password;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use authmesh_core::internal::text;
 pub(crate) use authmesh_core::setup::values::BLIND_SERVE_LIMITS;
 use authmesh_core::setup::values::{parse_address, parse_duration_within, parse_when_blind};
-use authmesh_core::text;
 
 use super::value::Value;
 use crate::config::base::problem::{Diagnostics, Location};

@@ -5,10 +5,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use authmesh_core::internal::text::unquote;
 use authmesh_core::setup::host;
 pub(crate) use authmesh_core::setup::variables::NON_SETTING_VARIABLES;
 use authmesh_core::setup::variables::is_kubernetes_service_variable;
-use authmesh_core::text::unquote;
 
 use crate::config::base::problem::{Diagnostics, Location, printable_name};
 use crate::config::base::suggest;

@@ -162,7 +162,7 @@ pub(crate) fn for_setting(setting: &str) -> Option<StringConstraints> {
 }
 
 /// Patterns that no string setting may match, with the reasons. The node checks them with
-/// [`authmesh::text::unfit`](authmesh_core::text::unfit).
+/// [`text::unfit`](authmesh_core::internal::text::unfit).
 pub(crate) const PASTE_MISTAKES: [(&str, &str); 3] = [
     (
         concat!(

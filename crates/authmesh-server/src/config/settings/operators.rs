@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use authmesh_core::text::{self, unquote};
+use authmesh_core::internal::text::{self, unquote};
 
 use crate::config::base::problem::Diagnostics;
 use crate::config::base::secret::Secret;

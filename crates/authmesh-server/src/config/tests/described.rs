@@ -212,7 +212,7 @@ proptest! {
         let text = pieces.concat();
         ALL.with(|all| {
             for constraints in all {
-                let rule = authmesh_core::text::unfit(&text).map_or_else(|| (constraints.rule)(&text), Err);
+                let rule = authmesh_core::internal::text::unfit(&text).map_or_else(|| (constraints.rule)(&text), Err);
                 prop_assert!(
                     rule.is_ok() || constraints.rejection(&text).is_some(),
                     "{}: the patterns accept {text:?}, but a node refuses it: {rule:?}", constraints.setting.path

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use authmesh_core::sign_out::{IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, Wait};
-use authmesh_core::text::{self, id, unquote};
+use authmesh_core::internal::API_KEYS_SUFFIX;
+use authmesh_core::internal::sign_out::{
+    IdCheck, ProviderId, RecordSelector, RecordSet, SessionOwner, SignOutRequest, Wait,
+};
+use authmesh_core::internal::text::{self, id, unquote};
 use authmesh_core::{
-    API_KEYS_SUFFIX, AuthMesh, Claim, Client, Confirm, JwtId, RevocationRequest, Session, SigningKey, Subject, Target,
-    WholeIssuer,
+    AuthMesh, Claim, Client, Confirm, JwtId, RevocationRequest, Session, SigningKey, Subject, Target, WholeIssuer,
 };
 use schemars::JsonSchema;
 use serde::Deserialize;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, ProblemKind};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::ProblemKind;
 use tokio_util::sync::CancellationToken;
 
 use super::task;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use authmesh_core::internal::text;
 pub(crate) use authmesh_core::setup::reload::{FileContent, FileStatus, ReadFn, WatchedFile, WatchedFiles};
-use authmesh_core::text;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::task;

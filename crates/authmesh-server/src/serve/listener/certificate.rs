@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use authmesh_core::AuthMesh;
+use authmesh_core::internal::text::tls_in_words;
 use authmesh_core::setup::certificates::DateCheck;
 use authmesh_core::setup::file::read_private_key;
 use authmesh_core::setup::validity::{Validity, read_chain};
-use authmesh_core::text::tls_in_words;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::client::verify_server_cert_signed_by_trust_anchor;
 use tokio_rustls::rustls::crypto::aws_lc_rs;

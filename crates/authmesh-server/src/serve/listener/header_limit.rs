@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use authmesh_core::{AuthMesh, Refusal};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::Refusal;
 use authmesh_tower::rejection::Rejection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 

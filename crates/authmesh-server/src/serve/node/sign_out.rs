@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use authmesh_core::sign_out::{RecordSelector, RecordSet, SignOuts};
+use authmesh_core::internal::sign_out::{RecordSelector, RecordSet, SignOuts};
 use authmesh_core::{AuthMesh, Session, Target, Token};
-use authmesh_tokens::{RemoteRecords, Tokens};
+use authmesh_tokens::Tokens;
+use authmesh_tokens::internal::RemoteRecords;
 
 #[derive(Debug, Clone)]
 pub(crate) struct SignOutService {

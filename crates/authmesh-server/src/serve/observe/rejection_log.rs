@@ -1,6 +1,7 @@
 //! Logs rejected requests with the method, host and path that the client sent to the proxy.
 
-use authmesh_core::{AuthMesh, Refusal};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::Refusal;
 use authmesh_tower::bearer::{self, TokenSource};
 use authmesh_tower::head::RequestHead;
 use authmesh_tower::rejection::Rejection;

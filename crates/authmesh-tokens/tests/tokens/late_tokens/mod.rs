@@ -5,7 +5,7 @@ pub(crate) mod site;
 
 use std::time::Duration;
 
-use authmesh_core::sign_out::Wait;
+use authmesh_core::internal::sign_out::Wait;
 use authmesh_core::{Confirm, RevocationRequest, SignOutReceipt, Subject, WholeIssuer};
 use authmesh_testkit::Op;
 use authmesh_tokens::{NewToken, RevocationTarget};

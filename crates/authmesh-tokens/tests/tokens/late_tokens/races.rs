@@ -5,7 +5,7 @@ use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::sign_out::{RecordSelector, SignOutRequest};
+use authmesh_core::internal::sign_out::{RecordSelector, SignOutRequest};
 use authmesh_core::{Client, Session, WholeIssuer};
 use authmesh_sim::rng::Rng;
 use authmesh_testkit::{Fault, Faults, eventually};

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use authmesh_core::internal::sign_out::{RecordSelector, RecordSet, SignOutRequest, Wait};
 use authmesh_core::proto::crypto::ScopeKind;
-use authmesh_core::sign_out::{RecordSelector, RecordSet, SignOutRequest, Wait};
 use authmesh_core::{Builder, RevocationRequest, SignOutReceipt, Subject};
 use authmesh_testkit::{TestClock, TestMesh, key_ring};
-use authmesh_tokens::{Access, Error, IssuedToken, NewToken, Row, Store as _, Table, TokenId, Tokens, WithTokens as _};
+use authmesh_tokens::internal::Access;
+use authmesh_tokens::{Error, IssuedToken, NewToken, Row, Store as _, Table, TokenId, Tokens, WithTokens as _};
 use tokio::time::sleep;
 
 use crate::faulty_store::FaultyStore;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::jose::{KeySet, KeySetLimits};
 use authmesh_core::ports::{FetchedBody, KeyFetch, KeySource as _, TokenState, UpstreamFault};
-use authmesh_oidc::FailureCause;
+use authmesh_oidc::internal::FailureCause;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tokio::task::JoinSet;

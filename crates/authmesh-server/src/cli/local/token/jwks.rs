@@ -3,8 +3,8 @@
 use std::fs::File;
 use std::path::Path;
 
+use authmesh_core::internal::text;
 use authmesh_core::jose::{KeySet, KeySetLimits};
-use authmesh_core::text;
 
 use crate::cli::common::io::{Failure, Io, read_up_to};
 use crate::cli::common::text::{path_name, sanitize};

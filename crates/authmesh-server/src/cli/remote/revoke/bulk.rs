@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use authmesh_core::Confirmer;
-use authmesh_core::sign_out::{Effect, EffectStatus, SignOutReceipt};
-use authmesh_core::text::id;
+use authmesh_core::internal::sign_out::{Effect, EffectStatus, SignOutReceipt};
+use authmesh_core::internal::text::id;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

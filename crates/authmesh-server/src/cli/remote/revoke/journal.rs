@@ -6,8 +6,8 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
+use authmesh_core::internal::sign_out::{Effect, EffectStatus};
 use authmesh_core::jose::json::deserialize;
-use authmesh_core::sign_out::{Effect, EffectStatus};
 use aws_lc_rs::digest::{Context, SHA256};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -244,6 +244,6 @@ impl Journal {
 
     fn write(&self, path: &Path) -> io::Result<()> {
         let json = serde_json::to_vec(self)?;
-        authmesh_core::replace_file(path, ".tmp", 0o600, |mut file| file.write_all(&json))
+        authmesh_core::internal::replace_file(path, ".tmp", 0o600, |mut file| file.write_all(&json))
     }
 }

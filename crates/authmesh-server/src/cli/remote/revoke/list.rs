@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use authmesh_core::text;
+use authmesh_core::internal::text;
 
 use super::json;
 use crate::cli::common::text::sanitize;

@@ -12,8 +12,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use authmesh_core::API_KEYS_SUFFIX;
-use authmesh_core::sign_out::SignOutReceipt;
+use authmesh_core::internal::API_KEYS_SUFFIX;
+use authmesh_core::internal::sign_out::SignOutReceipt;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Prints the receipt of a revocation, and selects the exit code.
 
-use authmesh_core::sign_out::SignOutReceipt;
+use authmesh_core::internal::sign_out::SignOutReceipt;
 
 use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{format_time, row, sanitize_up_to};

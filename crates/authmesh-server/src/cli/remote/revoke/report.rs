@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use authmesh_core::sign_out::{Effect, join_names};
+use authmesh_core::internal::sign_out::{Effect, join_names};
 use serde_json::json;
 
 use super::bulk::{BulkRun, Interruption};

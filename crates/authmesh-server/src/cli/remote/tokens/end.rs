@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use authmesh_core::text::id;
+use authmesh_core::internal::text::id;
 use authmesh_tokens::TokenId;
 use clap::Args;
 use serde::Deserialize;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use authmesh_core::internal::text;
 use authmesh_core::jose::json::{DeserializeError, deserialize};
-use authmesh_core::text;
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use serde::Deserialize;

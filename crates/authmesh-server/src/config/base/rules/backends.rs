@@ -1,8 +1,9 @@
 //! Rules for the settings of gossip, Redis and the token database.
 
-use authmesh_gossip::{GossipConfig, SeedError};
+use authmesh_gossip::GossipConfig;
+use authmesh_gossip::internal::SeedError;
 use authmesh_redis::RedisConfig;
-use authmesh_tokens::{MAX_PREFIX_BYTES, is_valid_prefix};
+use authmesh_tokens::internal::{MAX_PREFIX_BYTES, is_valid_prefix};
 use http::Uri;
 
 use super::{MAX_URL_BYTES, ValidationResult, check_length, host_and_port, is_visible_ascii};

@@ -217,7 +217,7 @@ pub(crate) fn time_pointer(text: &str) -> ValidationResult {
     printable(text)?;
     match text {
         "/exp" => Err("cannot stand for the time of issue: a longer lifetime would revive revoked tokens".into()),
-        _ if authmesh_core::text::is_pointer(text) => Ok(()),
+        _ if authmesh_core::internal::text::is_pointer(text) => Ok(()),
         _ => Err("is not a JSON pointer: write it as in \"/nbf\"".into()),
     }
 }

@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use authmesh_core::sign_out::PROVIDER_TIMEOUT;
+use authmesh_core::internal::sign_out::PROVIDER_TIMEOUT;
 
 use super::auth::sessions;
 use super::revocations::{self, bulk, list};

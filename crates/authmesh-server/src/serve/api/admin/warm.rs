@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, Fault, RevokeError, VerifyError, text};
+use authmesh_core::internal::text;
+use authmesh_core::{AuthMesh, Fault, RevokeError, VerifyError};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;

@@ -1,6 +1,6 @@
 //! Exports process-wide counters. In development mode, all nodes share them.
 
-use authmesh_core::sign_out;
+use authmesh_core::internal::sign_out;
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use authmesh_core::{AuthMesh, FollowerRules, Policy, Topic, Verifier};
+use authmesh_core::internal::{FollowerRules, Topic};
+use authmesh_core::{AuthMesh, Policy, Verifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;

@@ -13,7 +13,8 @@ mod revoke;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{AuthMesh, Refusal, Verification, Verifier, VerifyError};
+use authmesh_core::internal::Refusal;
+use authmesh_core::{AuthMesh, Verification, Verifier, VerifyError};
 use authmesh_tower::rejection::Rejection;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};

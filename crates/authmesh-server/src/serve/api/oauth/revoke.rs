@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::sign_out::{SignOutReceipt, SignOutRequest, Wait};
+use authmesh_core::internal::sign_out::{SignOutReceipt, SignOutRequest, Wait};
 use authmesh_core::{Fault, RevocationRequest, RevokeError, Verifier, VerifyError};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse as _, Response};

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
+use authmesh_core::internal::text;
 use authmesh_core::jose::json::{DeserializeError, deserialize};
-use authmesh_core::text;
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request, State};
 use axum::response::{IntoResponse, IntoResponseParts, NoContent, Response};

@@ -7,11 +7,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use authmesh_core::AuthMesh;
-use authmesh_tokens::internal::import_keys;
-use authmesh_tokens::{
-    Consumption, Error, ImportOutcome, ImportedKey, Record, Refusal, RevokeOutcome, RotationOutcome,
-    SERVICE_SCOPE_PREFIX, TokenId, Tokens,
-};
+use authmesh_tokens::internal::{Consumption, ImportOutcome, SERVICE_SCOPE_PREFIX, import_keys};
+use authmesh_tokens::{Error, ImportedKey, Record, Refusal, RevokeOutcome, RotationOutcome, TokenId, Tokens};
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
 use http::Uri;

@@ -1,8 +1,10 @@
 //! Checks the API key and scopes of a service that calls the API for token records.
 //! Also limits the duration of each call, and writes changes to the audit log.
 
-use authmesh_core::{AuthMesh, Fault, Topic, VerifyError, without_tokens};
-use authmesh_tokens::{SERVICE_SCOPE_PREFIX, Tokens};
+use authmesh_core::internal::{Topic, without_tokens};
+use authmesh_core::{AuthMesh, Fault, VerifyError};
+use authmesh_tokens::Tokens;
+use authmesh_tokens::internal::SERVICE_SCOPE_PREFIX;
 use axum::Router;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::{self, Next};

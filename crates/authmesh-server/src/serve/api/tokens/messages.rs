@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use authmesh_tokens::{
-    self as records, Access, Claims, Error, ImportedKey, NewToken, PartialEffect, Record, TokenId, Tokens,
-};
+use authmesh_tokens::internal::Access;
+use authmesh_tokens::{self as records, Claims, Error, ImportedKey, NewToken, PartialEffect, Record, TokenId, Tokens};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

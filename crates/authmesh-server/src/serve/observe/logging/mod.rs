@@ -2,7 +2,7 @@
 
 mod lines;
 
-use authmesh_core::text::unquote;
+use authmesh_core::internal::text::unquote;
 use tracing_subscriber::filter::{EnvFilter, FilterExt as _, LevelFilter, filter_fn};
 use tracing_subscriber::layer::{Filter, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;

@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use authmesh_core::text::tls_in_words;
-use authmesh_core::{AuthMesh, without_tokens};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::text::tls_in_words;
+use authmesh_core::internal::without_tokens;
 use http::HeaderMap;
 use opentelemetry_http::{Bytes, HttpClient, HttpError, Request, Response};
 use parking_lot::RwLock;

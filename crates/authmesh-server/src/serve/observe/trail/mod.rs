@@ -16,7 +16,9 @@ use tracing_subscriber::registry::LookupSpan;
 
 pub(crate) use self::event::{TrailEntry, entry_kind};
 pub(crate) use self::sinks::Sinks;
-pub(crate) use authmesh_core::client_address::{current_client_address, with_client_address, with_client_address_sync};
+pub(crate) use authmesh_core::internal::client_address::{
+    current_client_address, with_client_address, with_client_address_sync,
+};
 
 const MAX_EVENTS: usize = 1000;
 

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 
-use authmesh_core::client_address::with_client_address;
+use authmesh_core::internal::client_address::with_client_address;
 use authmesh_core::{RevokeError, Subject};
 use authmesh_testkit::{SignOutStep, TestMesh};
 use tokio::time::{Instant, timeout};

@@ -3,8 +3,8 @@
 use std::sync::Mutex;
 
 use authmesh_core::clock::ManualClock;
+use authmesh_core::internal::sign_out::CallLimits;
 use authmesh_core::proto::time::{Moment, Now};
-use authmesh_core::sign_out::CallLimits;
 use authmesh_core::{ProviderSessions, Rules, SignOutProvider};
 use axum::extract::{Path, State};
 use axum::routing::{delete, get, post};

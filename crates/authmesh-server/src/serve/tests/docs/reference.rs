@@ -47,7 +47,10 @@ fn reference_of_problems_is_up_to_date() {
 #[test]
 fn reference_of_the_problems_of_a_node_is_up_to_date() {
     let mut part = String::new();
-    for kind in authmesh_core::PROBLEM_KINDS.iter().chain(SERVER_PROBLEM_KINDS) {
+    for kind in authmesh_core::internal::PROBLEM_KINDS
+        .iter()
+        .chain(SERVER_PROBLEM_KINDS)
+    {
         let name = kind.name;
         let severity = serde_json::to_value(kind.severity).unwrap();
         let severity = severity.as_str().unwrap();

@@ -2,13 +2,12 @@
 
 use std::net::{SocketAddr, TcpStream};
 
+use authmesh_core::internal::ProblemKind;
+use authmesh_core::internal::sign_out::CallLimits;
 use authmesh_core::jose::{Algorithm, pair};
 use authmesh_core::proto::keys::KeyPolicy;
 use authmesh_core::proto::time::Unix;
-use authmesh_core::sign_out::CallLimits;
-use authmesh_core::{
-    LogoutRules, OwnTokens, ProblemKind, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules,
-};
+use authmesh_core::{LogoutRules, OwnTokens, Rules, Severity, SignOutProvider, Status, Token, UpstreamRules};
 use authmesh_oidc::{HttpClient, SignOut};
 use authmesh_tokens::{MemoryStore, NewToken, Table, Tokens, WithTokens as _};
 use parking_lot::Mutex;

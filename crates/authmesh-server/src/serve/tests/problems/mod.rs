@@ -5,8 +5,8 @@ mod environment;
 mod fixture;
 mod mocks;
 
+use authmesh_core::internal::{PROBLEM_KINDS, ProblemKind};
 use authmesh_core::ports::UpstreamFault;
-use authmesh_core::{PROBLEM_KINDS, ProblemKind};
 use tokio::time::{advance, sleep};
 
 use super::logs::CapturedLog;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use authmesh_core::text;
+use authmesh_core::internal::text;
 use axum::extract::Request;
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, COOKIE};

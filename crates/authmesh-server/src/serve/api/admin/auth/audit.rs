@@ -1,6 +1,7 @@
 //! The audit trail of the admin API: every change, and requests without a valid credential.
 
-use authmesh_core::{AuthMesh, Topic, without_tokens};
+use authmesh_core::AuthMesh;
+use authmesh_core::internal::{Topic, without_tokens};
 use axum::extract::{MatchedPath, Request};
 use axum::response::Response;
 use http::Method;

@@ -1,6 +1,6 @@
 //! `POST /v1/revocations/bulk`: revokes as much of a list as the node can commit within a few seconds.
 
-use authmesh_core::sign_out::{BulkResult, SessionsProgress};
+use authmesh_core::internal::sign_out::{BulkResult, SessionsProgress};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;

@@ -3,7 +3,7 @@
 pub(super) mod bulk;
 pub(super) mod list;
 
-use authmesh_core::sign_out::{SignOutReceipt, Wait};
+use authmesh_core::internal::sign_out::{SignOutReceipt, Wait};
 use axum::extract::State;
 use axum::{Extension, Json};
 use schemars::JsonSchema;

@@ -7,7 +7,7 @@ pub(super) mod verify;
 
 use std::sync::Arc;
 
-use authmesh_core::FollowerRules;
+use authmesh_core::internal::FollowerRules;
 use authmesh_core::jose::json::{DeserializeError, deserialize};
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Request};

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_core::{CacheTerms, Fault, FollowerCall, Verification, VerifyError};
+use authmesh_core::internal::{CacheTerms, FollowerCall};
+use authmesh_core::{Fault, Verification, VerifyError};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};

@@ -1,7 +1,7 @@
 //! Signs a service's caller out, by the caller's verified claims.
 
 use authmesh_core::RevokeError;
-use authmesh_core::sign_out::{CallerScope, CallerSignOut};
+use authmesh_core::internal::sign_out::{CallerScope, CallerSignOut};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use authmesh_core::{API_KEYS_SUFFIX, Fault, Verdict, VerifyError};
-use authmesh_tokens::{Record, SERVICE_SCOPE_PREFIX};
+use authmesh_core::internal::API_KEYS_SUFFIX;
+use authmesh_core::{Fault, Verdict, VerifyError};
+use authmesh_tokens::Record;
+use authmesh_tokens::internal::SERVICE_SCOPE_PREFIX;
 use tokio::time::timeout;
 
 use super::SignOutError::{Forbidden, Invalid, Unavailable};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::Verifier;
-use authmesh_core::sign_out::{PROVIDER_TIMEOUT, SignOutRequest};
+use authmesh_core::internal::sign_out::{PROVIDER_TIMEOUT, SignOutRequest};
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
