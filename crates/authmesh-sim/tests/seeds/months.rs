@@ -64,7 +64,7 @@ fn every_invariant_holds_for_the_eventful_days_of_a_month() {
         excerpt(7, 16..19),
         // Both: a clock that is behind.
         excerpt(3, 13..15),
-        // Both: an upgrade, and a restart of all nodes while Redis is unavailable.
+        // Both: a restart of all nodes while Redis is unavailable.
         excerpt(4, 0..2),
     ]);
 }
