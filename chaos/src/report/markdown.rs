@@ -20,9 +20,10 @@ const EVIDENCE: &str = "## Evidence\n\nEach scenario shows that its faults have 
 
 pub(super) fn page(report: &Report) -> String {
     let mut page = format!("{TITLE}\n**{}.**\n\n{}", report.totals(), setup_table(report));
-    if let Some(setup) = &report.setup {
-        page += &format!("\nThis command repeats the run:\n\n```sh\n{}\n```\n", setup.command);
-    }
+    page += &format!(
+        "\nThis command repeats the run:\n\n```sh\n{}\n```\n",
+        report.setup.command
+    );
 
     let phases: String = report
         .rows
@@ -41,23 +42,21 @@ pub(super) fn page(report: &Report) -> String {
 }
 
 fn setup_table(report: &Report) -> String {
-    let mut facts = match &report.setup {
-        Some(setup) => vec![
-            ("CPU", setup.cpu.clone()),
-            ("cores", setup.cores.to_string()),
-            ("Linux", setup.kernel.clone()),
-            ("load average at the start", setup.load.clone()),
-            ("commit", setup.commit.clone()),
-            ("server", setup.server.clone()),
-            ("build of the server", setup.server_build.clone()),
-            ("build of the suite and its service", setup.suite_build.clone()),
-            (
-                "previous server",
-                setup.previous_server.as_deref().unwrap_or("none").to_owned(),
-            ),
-        ],
-        None => vec![("machine", report.machine.clone())],
-    };
+    let setup = &report.setup;
+    let mut facts = vec![
+        ("CPU", setup.cpu.clone()),
+        ("cores", setup.cores.to_string()),
+        ("Linux", setup.kernel.clone()),
+        ("load average at the start", setup.load.clone()),
+        ("commit", setup.commit.clone()),
+        ("server", setup.server.clone()),
+        ("build of the server", setup.server_build.clone()),
+        ("build of the suite and its service", setup.suite_build.clone()),
+        (
+            "previous server",
+            setup.previous_server.as_deref().unwrap_or("none").to_owned(),
+        ),
+    ];
     let duration = Duration::from_millis(report.rows.iter().map(|row| row.duration_millis).sum());
     facts.push(("seed", report.seed.to_string()));
     facts.push(("duration", format!("{} min", duration.as_secs().div_ceil(60))));

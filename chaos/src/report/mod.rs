@@ -19,10 +19,7 @@ use crate::runner::{Outcome, Scenario, Status};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// CPUs, kernel, and load at the start.
-    pub machine: String,
-    /// `None` in the report of an older version.
-    pub setup: Option<Setup>,
+    pub setup: Setup,
     pub seed: u64,
     pub rows: Vec<Row>,
 }
@@ -58,8 +55,7 @@ impl Row {
 impl Report {
     pub fn new(seed: u64, setup: Setup) -> Self {
         Self {
-            machine: setup.machine(),
-            setup: Some(setup),
+            setup,
             seed,
             rows: Vec::new(),
         }

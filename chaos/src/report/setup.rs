@@ -48,14 +48,6 @@ impl Setup {
             command: describe_command(),
         }
     }
-
-    /// The machine in one line.
-    pub(super) fn machine(&self) -> String {
-        format!(
-            "{} processors ({}), Linux {}, load {} at the start, {} build of the server",
-            self.cores, self.cpu, self.kernel, self.load, self.server_build
-        )
-    }
 }
 
 /// The folder names the profile, as in `target/release/authmesh`.

@@ -36,12 +36,6 @@ fn the_page_says_how_the_run_was_made() {
 }
 
 #[test]
-fn a_report_without_a_setup_still_converts() {
-    let report = serde_json::from_str(r#"{"machine": "2 processors", "seed": 1, "rows": []}"#).unwrap();
-    assert_has_line(&markdown::page(&report), "| machine | 2 processors |");
-}
-
-#[test]
 fn each_measurement_has_a_row_that_tells_a_guarantee_from_a_goal() {
     let measurement = |name: &str, value, is_guaranteed| Measurement {
         name: name.to_owned(),
