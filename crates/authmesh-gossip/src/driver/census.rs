@@ -18,6 +18,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A [`Census`] in the making.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Survey {
+    /// This node's address, if a name lists it. It needs no probe, but shows that the name has resolved.
+    own: Option<SocketAddr>,
     listed: BTreeSet<SocketAddr>,
     seeds: BTreeSet<SocketAddr>,
     /// The members' addresses of which DNS says nothing.
@@ -34,6 +36,7 @@ impl Survey {
         for (index, addresses) in lookups {
             let is_name = seeds.get(*index).is_some_and(|it| it.parse::<SocketAddr>().is_err());
             if is_name && addresses.contains(&own) {
+                survey.own = Some(own);
                 survey.listed.extend(addresses.iter().copied().filter(is_comparable));
             } else {
                 survey.seeds.extend(addresses);
@@ -67,6 +70,7 @@ impl Survey {
             })
             .collect();
         self.vacant.extend(probes.join_all().await.into_iter().flatten());
+        self.listed.extend(self.own);
 
         let to_strings = |addresses: BTreeSet<SocketAddr>| addresses.iter().map(ToString::to_string).collect();
         Census {
@@ -102,6 +106,7 @@ mod tests {
     fn an_address_is_vacant_if_a_name_has_this_node_and_no_seed_has_the_address() {
         let seeds: [(_, &[u16]); 2] = [("own:7946", &[1, 2]), ("other:7946", &[3])];
         let expected = Survey {
+            own: Some(pod(1)),
             listed: [pod(1), pod(2)].into(),
             seeds: [pod(3)].into(),
             members: [pod(2), pod(3)].into(),
@@ -143,6 +148,15 @@ mod tests {
 
         fn stream(&self, _: SocketAddr) -> bool {
             false
+        }
+    }
+
+    #[tokio::test]
+    async fn a_name_without_further_addresses_differs_from_a_failed_lookup() {
+        for (pods, listed) in [(&[1][..], vec![pod(1).to_string()]), (&[], vec![])] {
+            let mut survey = survey(&[("own:7946", pods)], &[]);
+            survey.retain_seeds(|_| false);
+            assert_eq!(Vec::from_iter(survey.probe(pod(1), &DropAll).await.listed), listed);
         }
     }
 

@@ -26,7 +26,8 @@ const CENSUS_PERIOD: Duration = Duration::from_secs(1);
 /// What the transport has just found out about the addresses at which nodes may run.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Hash)]
 pub struct Census {
-    /// The addresses of each seed name that resolves to this node too. Such a name lists the running nodes.
+    /// The addresses of each seed name that resolves to this node too. Such a name lists the running nodes. The
+    /// transport may omit the members that it reaches, but not this node.
     pub listed: BTreeSet<String>,
     /// The addresses of the other seeds, which may have been unused for long.
     pub seeds: BTreeSet<String>,
