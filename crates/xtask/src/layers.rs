@@ -200,8 +200,7 @@ fn declared_modules(root_text: &str) -> BTreeSet<(&str, &str)> {
         };
         match module.strip_suffix(" {") {
             Some(name) => layer = name,
-            // These belong to no layer. `proto` and `former_names` have only aliases.
-            None if matches!(module, "tests;" | "proto;" | "former_names;") => {}
+            None if module == "tests;" => {}
             None => drop(modules.insert((layer, module.trim_end_matches(';')))),
         }
     }

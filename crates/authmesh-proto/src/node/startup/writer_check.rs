@@ -15,8 +15,7 @@ use crate::node::purpose::CallPurpose;
 use crate::time::{Moment, Now};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A writer whose marker has not been renewed for this long is considered dead. The previous release may renew its
-/// marker only every 10 s.
+/// A writer whose marker has not been renewed for this long is considered dead.
 pub const WRITER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The progress of a starting node's check for writers.
