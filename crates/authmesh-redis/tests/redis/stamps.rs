@@ -75,6 +75,7 @@ async fn a_stamp_follows_its_log_through_a_failover_and_a_migration_in_a_cluster
 
     let from = cluster.replica_of(cluster.primary_of(SLOT).await).await;
     cluster.failover(from, false).await;
+    cluster.healthy().await;
     until_another_server_has(&adapter, first).await;
 
     let to = cluster.primaries().await.into_iter().find(|n| *n != from).unwrap();
@@ -83,6 +84,7 @@ async fn a_stamp_follows_its_log_through_a_failover_and_a_migration_in_a_cluster
         cluster.begin_move(SLOT, from, to).await;
         cluster.move_keys(SLOT, from, to, None).await;
         cluster.end_move(SLOT, from, to).await;
+        cluster.healthy().await;
         until_another_server_has(&adapter, before).await;
     }
 }
