@@ -7,4 +7,3 @@ pub use crate::gossip::unlogged::UnloggedChannels;
 pub use crate::keys::wait::{Fetcher, KeyWait};
 pub use crate::log_reader::io::Continuity;
 pub use crate::node::tables::HISTORY_ENTRIES;
-pub use crate::revocations::tags::is_provably_invalidated;

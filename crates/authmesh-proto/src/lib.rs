@@ -21,6 +21,7 @@
 //! | [`log_reader`] | whether this node has applied everything that the logs in Redis hold |
 //! | [`commit`] | how this node's revocations and invalidations get into the log |
 //! | [`fill`] | which node loads a key for the cluster, and which ones wait |
+//! | [`write`](mod@write) | how values are inserted, and how keys stay uncached while their source changes |
 //! | [`gossip`] | whether this node has applied everything that the other members have |
 //! | [`node`] | the state machine of a whole node, which combines the machines above |
 //! | [`member`] | a member's registration and statistics |
@@ -69,3 +70,4 @@ pub mod statement;
 pub mod time;
 pub mod token_bucket;
 pub mod wire;
+pub mod write;

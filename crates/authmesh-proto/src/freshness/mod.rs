@@ -18,7 +18,7 @@ use crate::ident::{EntryName, ScopeId, Slot};
 pub use history::{InvalidationHistory, NAMES_PER_RENEWAL, NAMES_PER_SLOT, SlotHistory, SlotLock};
 
 /// An instant in the order of one node's invalidations.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, bincode::Encode, bincode::Decode)]
 pub struct Version(u64);
 
 /// The latest version at which an entry is known to have been current.
