@@ -36,7 +36,7 @@ pub use machine::{CallerAction, KeyMachine, RefreshOutcome, RefreshReason, Refre
 pub use messages::{FetchRecord, JwksRecord, JwksRequest, JwksResponse, MAX_DOCUMENT_BYTES, MAX_ETAG_BYTES};
 pub use policy::{KeyPolicy, PolicyConflict};
 pub use refresh::{
-    Action, FetchOutcome, FetchState, Input, KeyRefresh, LockOutcome, RefreshConfig, SharedJwks, Source,
+    Action, FetchOutcome, FetchState, Input, KeyRefresh, LockOutcome, NoJwks, RefreshConfig, SharedJwks, Source,
 };
 
 /// The longest `kid` that is looked up, in bytes. A longer one counts as an unknown key.

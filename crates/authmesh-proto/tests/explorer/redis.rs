@@ -226,7 +226,7 @@ impl World<'_> {
                 CallResult::Table(Table {
                     head: Some(self.logs[c].entry(done[0]).head),
                     revocations: scopes.into_iter().map(digested).collect(),
-                    same: Buckets::NONE,
+                    equal_buckets: Buckets::NONE,
                     is_complete: true,
                     proves: true,
                     ..Table::default()

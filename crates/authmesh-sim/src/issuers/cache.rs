@@ -7,7 +7,8 @@ use authmesh_proto::ident::{Nonce, Origin};
 use authmesh_proto::internal::Fetcher;
 use authmesh_proto::keys::{
     Action, AssignedGeneration, FetchOutcome, FetchRecord, FetchState, Input, JwksRecord, KeyMachine, KeyPolicy,
-    KeyRefresh, KnownGenerations, REPLACED_KID, RefreshConfig, RefreshReason, RefreshRequest, SharedJwks, Source,
+    KeyRefresh, KnownGenerations, NoJwks, REPLACED_KID, RefreshConfig, RefreshReason, RefreshRequest, SharedJwks,
+    Source,
 };
 use authmesh_proto::time::{Moment, Now, Unix};
 
@@ -382,10 +383,12 @@ impl KeyWorld {
                 ActionResult::Members(MemberResponse::Jwks(jwks, proof)) => {
                     let summary = self.summarize(id, &jwks, proof);
                     active.from_member = Some(jwks);
-                    Input::MemberResponded(summary.ok_or(None))
+                    Input::MemberResponded(summary.ok_or(NoJwks::Unavailable))
                 }
-                ActionResult::Members(MemberResponse::RetryAfter(wait)) => Input::MemberResponded(Err(Some(wait))),
-                ActionResult::Members(MemberResponse::Nothing) => Input::MemberResponded(Err(None)),
+                ActionResult::Members(MemberResponse::RetryAfter(wait)) => {
+                    Input::MemberResponded(Err(NoJwks::BackingOff(wait)))
+                }
+                ActionResult::Members(MemberResponse::Nothing) => Input::MemberResponded(Err(NoJwks::Unavailable)),
                 ActionResult::Issuer(response) => Input::Fetched(self.on_fetch(id, &mut active, response)),
             };
             active.refresh.handle(now, input);

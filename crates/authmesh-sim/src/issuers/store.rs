@@ -137,7 +137,7 @@ impl L2State {
             None => FetchState::Absent(None),
             Some(FetchRecordSlot::Lock(nonce)) => FetchState::Locked(nonce),
             Some(FetchRecordSlot::FetchRecord(fetch_record, expires)) => {
-                FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(expires, wall))
+                FetchState::after(&fetch_record, expires, wall)
             }
         }
     }

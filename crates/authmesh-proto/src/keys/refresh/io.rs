@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::ident::Nonce;
+use crate::keys::FetchRecord;
 use crate::keys::machine::RefreshOutcome;
-use crate::time::Moment;
+use crate::time::{Moment, Unix};
 
 /// The timeouts and limits of a [`KeyRefresh`](super::KeyRefresh).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,8 +70,30 @@ pub enum FetchState {
     Absent(Option<Vec<u8>>),
     /// A node is fetching. The nonce is the random ID of its lock.
     Locked(Nonce),
-    /// A fetch has ended. Contains the nonce of its lock and, only if it failed, the time to wait before the next one.
-    Recorded(Nonce, Option<Duration>),
+    /// The fetch with this lock has succeeded.
+    Succeeded(Nonce),
+    /// The fetch with this lock has failed, and the next one must wait this long.
+    BackingOff(Nonce, Duration),
+}
+
+impl FetchState {
+    /// The state that a fetch record shows, if it `expires` then.
+    #[must_use]
+    pub fn after(record: &FetchRecord, expires: Unix, now: Unix) -> Self {
+        match record.backoff_left(expires, now) {
+            Some(backoff) => Self::BackingOff(record.lock, backoff),
+            None => Self::Succeeded(record.lock),
+        }
+    }
+}
+
+/// Why a member has supplied no JWKS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NoJwks {
+    /// It has none, or has not responded.
+    Unavailable,
+    /// It reports that the issuer must not be called for this long.
+    BackingOff(Duration),
 }
 
 /// The result of [`Action::AcquireLock`].
@@ -130,9 +153,8 @@ pub enum Input {
     BudgetCharged(Option<Duration>),
     /// The lock that [`Action::WaitForLock`] named has ended, or L2 does not respond.
     LockEnded,
-    /// The response to [`Action::AskOwner`] or [`Action::SearchMembers`]. `Err(Some(delay))`: the member reports that
-    /// the issuer must not be called for that long. `Err(None)`: no member supplied a JWKS.
-    MemberResponded(Result<SharedJwks, Option<Duration>>),
+    /// The response to [`Action::AskOwner`] or [`Action::SearchMembers`].
+    MemberResponded(Result<SharedJwks, NoJwks>),
     /// The response to [`Action::FetchJwks`].
     Fetched(FetchOutcome),
     /// The response to [`Action::CheckLock`]: whether this node still has the lock. Also `false` if L2 does not

@@ -26,7 +26,7 @@ mod io;
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
-pub use io::{Action, FetchOutcome, FetchState, Input, LockOutcome, RefreshConfig, SharedJwks, Source};
+pub use io::{Action, FetchOutcome, FetchState, Input, LockOutcome, NoJwks, RefreshConfig, SharedJwks, Source};
 
 use super::machine::{RefreshOutcome, RefreshReason, RefreshRequest};
 use crate::ident::Nonce;
@@ -271,12 +271,14 @@ impl KeyRefresh {
         let is_first_read = !core::mem::replace(&mut self.has_read_l2, true);
         // The fetch has succeeded. It is a proof if its lock was absent at the first read.
         let proof = match &fetch_record {
-            FetchState::Recorded(nonce, None) => !is_first_read && self.initial_lock != Some(*nonce),
+            FetchState::Succeeded(nonce) => !is_first_read && self.initial_lock != Some(*nonce),
             _ => false,
         };
         if is_first_read {
             self.initial_lock = match &fetch_record {
-                FetchState::Locked(nonce) | FetchState::Recorded(nonce, _) => Some(*nonce),
+                FetchState::Locked(nonce) | FetchState::Succeeded(nonce) | FetchState::BackingOff(nonce, _) => {
+                    Some(*nonce)
+                }
                 FetchState::Unknown | FetchState::Absent(_) => None,
             };
         }
@@ -297,13 +299,13 @@ impl KeyRefresh {
                 self.state = RefreshState::AcquiringLock;
                 self.actions.push_back(Action::AcquireLock(stale_bytes));
             }
-            FetchState::Recorded(_, Some(_backoff)) if self.request.skips_backoff => self.search_or_fetch(now),
-            FetchState::Recorded(_, Some(retry_after)) => {
+            FetchState::BackingOff(_, _backoff) if self.request.skips_backoff => self.search_or_fetch(now),
+            FetchState::BackingOff(_, retry_after) => {
                 let by_budget = false;
                 self.search_or(now, Fallback::Refuse { retry_after, by_budget });
             }
             // Another node's fetch succeeded, but its JWKS is not sufficient, so the minimum interval must pass first.
-            FetchState::Recorded(_, None) => self.wait_min_interval(now),
+            FetchState::Succeeded(_) => self.wait_min_interval(now),
         }
     }
 
@@ -324,17 +326,17 @@ impl KeyRefresh {
         }
     }
 
-    fn on_owner_response(&mut self, now: Moment, owner: usize, response: Result<SharedJwks, Option<Duration>>) {
+    fn on_owner_response(&mut self, now: Moment, owner: usize, response: Result<SharedJwks, NoJwks>) {
         match response {
             Ok(jwks) if self.is_sufficient(&jwks, jwks.proof) => {
                 self.use_shared_jwks(now, Source::Member, &jwks, jwks.proof)
             }
-            Err(Some(retry_after)) => {
+            Err(NoJwks::BackingOff(retry_after)) => {
                 // The owner is backing off. It may be the only node that cannot reach the issuer, so ask the next.
                 self.owner_retry_after = Some(self.owner_retry_after.map_or(retry_after, |wait| wait.min(retry_after)));
                 self.ask_owner(now, owner + 1);
             }
-            Ok(_) | Err(None) => self.ask_owner(now, owner + 1),
+            Ok(_) | Err(NoJwks::Unavailable) => self.ask_owner(now, owner + 1),
         }
     }
 

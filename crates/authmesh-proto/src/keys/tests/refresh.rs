@@ -7,7 +7,7 @@ use std::vec::Vec;
 use super::{at, ms, secs};
 use crate::ident::Nonce;
 use crate::keys::{
-    Action, FetchOutcome, FetchState, Input, KeyPolicy, KeyRefresh, LockOutcome, RefreshConfig, RefreshOutcome,
+    Action, FetchOutcome, FetchState, Input, KeyPolicy, KeyRefresh, LockOutcome, NoJwks, RefreshConfig, RefreshOutcome,
     RefreshReason, RefreshRequest, SharedJwks, Source,
 };
 use crate::time::Moment;
@@ -225,7 +225,7 @@ fn a_refresh_waits_for_the_fetch_of_another_node() {
     assert_eq!(then, [Action::WaitForLock(OTHER)]);
     assert_eq!(refresh.poll_timeout(), at(11), "the deadline of a fetch, plus one lock");
     assert_eq!(handle(&mut refresh, at(1), Input::LockEnded), [Action::ReadL2]);
-    let then = read_l2(&mut refresh, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut refresh, at(1), Some(NEWER), FetchState::Succeeded(OTHER));
     assert_eq!(then, [Action::UseJwks(Source::L2), shared(NEWER, false)]);
 }
 
@@ -235,7 +235,7 @@ fn only_a_lock_newer_than_the_first_read_is_a_proof() {
     let mut early = refresh(RefreshReason::UnknownKid);
     read_l2(&mut early, at(0), Some(JWKS), FetchState::Locked(OTHER));
     handle(&mut early, at(1), Input::LockEnded);
-    let then = read_l2(&mut early, at(1), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut early, at(1), Some(NEWER), FetchState::Succeeded(OTHER));
     assert_eq!(then, [], "it waits for the minimum interval");
     assert_eq!(early.poll_timeout(), at(2).plus(ms(20)));
     assert_eq!(tick(&mut early, at(2).plus(ms(20))), [Action::ReadL2]);
@@ -243,7 +243,7 @@ fn only_a_lock_newer_than_the_first_read_is_a_proof() {
     let then = handle(&mut early, at(3), Input::LockAttempted(LockOutcome::Held(THIRD)));
     assert_eq!(then, [Action::WaitForLock(THIRD)]);
     handle(&mut early, at(4), Input::LockEnded);
-    let then = read_l2(&mut early, at(4), Some(NEWER), FetchState::Recorded(THIRD, None));
+    let then = read_l2(&mut early, at(4), Some(NEWER), FetchState::Succeeded(THIRD));
     let fresh = SharedJwks { age: secs(4), ..NEWER };
     assert_eq!(
         then,
@@ -253,10 +253,10 @@ fn only_a_lock_newer_than_the_first_read_is_a_proof() {
 
     // A fetch record that was there at the first read proves nothing either.
     let mut late = refresh(RefreshReason::MemberRequest);
-    let then = read_l2(&mut late, at(0), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut late, at(0), Some(NEWER), FetchState::Succeeded(OTHER));
     assert_eq!(then, []);
     tick(&mut late, at(2));
-    let then = read_l2(&mut late, at(2), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut late, at(2), Some(NEWER), FetchState::Succeeded(OTHER));
     assert_eq!(then, [fetch(true)]);
 }
 
@@ -269,7 +269,7 @@ fn a_failed_fetch_holds_back_all_nodes() {
         RefreshReason::MemberRequest,
     ] {
         let mut refresh = refresh(reason);
-        let fetch_record = FetchState::Recorded(OTHER, Some(secs(7)));
+        let fetch_record = FetchState::BackingOff(OTHER, secs(7));
         let then = read_l2(&mut refresh, at(0), None, fetch_record);
         assert_eq!(then, [skipped(secs(7), false)]);
         assert!(refresh.is_over());
@@ -387,7 +387,7 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     };
     // Another node has fetched a newer JWKS.
     let mut refresh = late(RefreshReason::Due);
-    let then = read_l2(&mut refresh, at(5), Some(NEWER), FetchState::Recorded(OTHER, None));
+    let then = read_l2(&mut refresh, at(5), Some(NEWER), FetchState::Succeeded(OTHER));
     assert_eq!(then, [Action::UseJwks(Source::L2), shared(NEWER, true)]);
     assert!(refresh.is_over());
     // Another node is fetching.
@@ -398,7 +398,7 @@ fn a_node_that_lost_its_lock_replaces_nothing_newer() {
     for fetch_record in [
         FetchState::Absent(None),
         FetchState::Unknown,
-        FetchState::Recorded(OTHER, Some(secs(3))),
+        FetchState::BackingOff(OTHER, secs(3)),
     ] {
         let mut refresh = late(RefreshReason::Due);
         let then = read_l2(&mut refresh, at(5), Some(JWKS), fetch_record);
@@ -457,7 +457,7 @@ fn without_l2_owners_are_asked_before_the_issuer() {
     let then = handle(&mut refresh, at(0), Input::MemberResponded(Ok(JWKS)));
     assert_eq!(then, [Action::AskOwner(1)], "not newer");
     assert_eq!(
-        handle(&mut refresh, at(0), Input::MemberResponded(Err(None))),
+        handle(&mut refresh, at(0), Input::MemberResponded(Err(NoJwks::Unavailable))),
         [fetch(false)]
     );
     handle(&mut refresh, at(1), succeeded(true, false));
@@ -474,13 +474,25 @@ fn without_l2_owners_are_asked_before_the_issuer() {
 #[test]
 fn only_an_owner_ignores_the_backoff_of_other_owners() {
     let mut refresh = begun(RefreshReason::UnknownKid, 2, false);
-    let then = handle(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(9)))));
+    let then = handle(
+        &mut refresh,
+        at(0),
+        Input::MemberResponded(Err(NoJwks::BackingOff(secs(9)))),
+    );
     assert_eq!(then, [Action::AskOwner(1)]);
-    let then = handle(&mut refresh, at(0), Input::MemberResponded(Err(Some(secs(4)))));
+    let then = handle(
+        &mut refresh,
+        at(0),
+        Input::MemberResponded(Err(NoJwks::BackingOff(secs(4)))),
+    );
     assert_eq!(then, [skipped(secs(4), true)]);
 
     let mut second = begun(RefreshReason::Due, 1, false);
-    let then = handle(&mut second, at(0), Input::MemberResponded(Err(Some(secs(9)))));
+    let then = handle(
+        &mut second,
+        at(0),
+        Input::MemberResponded(Err(NoJwks::BackingOff(secs(9)))),
+    );
     assert_eq!(
         then,
         [fetch(false)],

@@ -53,7 +53,7 @@ pub(super) struct Tables {
 
 /// The result of a read, before this node applies it.
 #[derive(Debug)]
-pub(super) struct ReadTable {
+pub(super) struct TableResponse {
     pub(super) read: TableRead,
     pub(super) sent_at: Moment,
     pub(super) table: Table,
@@ -185,20 +185,20 @@ impl Tables {
 // Merges a table into this node's revocations.
 impl Tables {
     /// Compares a table with this node's revocations, and queues it for [`Tables::merge_batch`]. `new_buckets` comes
-    /// from [`ReadTable::apply_log_only`]. Revocations are not applied if they expired before `expiry_cutoff`, and are
+    /// from [`TableResponse::apply_log_only`]. Revocations are not applied if they expired before `expiry_cutoff`, and are
     /// not written back if they expired before `expired_by`.
     pub(super) fn queue_merge(
         &mut self,
         now: Now,
-        ReadTable { read, sent_at, table }: ReadTable,
+        TableResponse { read, sent_at, table }: TableResponse,
         new_buckets: Buckets,
         expiry_cutoff: Unix,
         expired_by: Unix,
         shared: &impl SharedState,
     ) {
         let in_redis = table.revocations.iter().map(|(revocation, _)| revocation);
-        let missing =
-            shared.read(|local_table| local_table.missing_from(read.channel, in_redis, table.same, now, expired_by));
+        let missing = shared
+            .read(|local_table| local_table.missing_from(read.channel, in_redis, table.equal_buckets, now, expired_by));
         let repair = plan_repair(missing, &table);
 
         let mut revocations = table.revocations;
@@ -214,7 +214,7 @@ impl Tables {
             sent_at,
             revocations: revocations.into_iter(),
             head: table.head,
-            equal_buckets: table.same,
+            equal_buckets: table.equal_buckets,
             repair,
             is_complete: table.is_complete,
             is_fresh: table.proves,
@@ -418,7 +418,7 @@ impl Tables {
     }
 }
 
-impl ReadTable {
+impl TableResponse {
     /// `None`: the read has failed, or must be repeated. `table` is `None` if it has failed.
     pub(super) fn accept(
         now: Now,

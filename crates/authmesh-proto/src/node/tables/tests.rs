@@ -30,7 +30,14 @@ fn table_of(revocations: impl IntoIterator<Item = Revocation>) -> Table {
 
 fn queue(tables: &mut Tables, purpose: ReadPurpose, table: Table, shared: &TestState) {
     let (read, sent_at) = (full_read(purpose), at(0).boot);
-    tables.queue_merge(at(0), ReadTable { read, sent_at, table }, Buckets::NONE, 0, 0, shared);
+    tables.queue_merge(
+        at(0),
+        TableResponse { read, sent_at, table },
+        Buckets::NONE,
+        0,
+        0,
+        shared,
+    );
 }
 
 fn merge(tables: &mut Tables, purpose: ReadPurpose, table: Table, shared: &TestState) -> (Option<Finding>, Sent) {
@@ -124,7 +131,7 @@ fn a_partial_read_that_does_not_match_its_digest_is_repeated_in_full() {
         is_complete: false,
         ..table_of([])
     };
-    let sent = sent(|outbox| assert!(ReadTable::accept(at(0), read, at(0).boot, Some(table), outbox).is_none()));
+    let sent = sent(|outbox| assert!(TableResponse::accept(at(0), read, at(0).boot, Some(table), outbox).is_none()));
     assert_eq!(sent.calls, [Call::Table(CHANNEL, None)]);
 }
 

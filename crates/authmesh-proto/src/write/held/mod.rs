@@ -144,7 +144,9 @@ enum Change {
     /// The caller has no response yet.
     Ended(ChangeEnd),
     /// The caller has its response, but the source may execute the change until then.
-    Unsettled { until: Moment },
+    Unsettled {
+        until: Moment,
+    },
 }
 
 impl HeldWrite {

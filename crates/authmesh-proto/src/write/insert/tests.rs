@@ -28,7 +28,9 @@ fn in_log() -> Insert {
 }
 
 fn run(insert: &mut Insert, inputs: impl IntoIterator<Item = Input>) -> Vec<Action> {
-    inputs.into_iter().for_each(|input| insert.handle(Moment::ORIGIN, input));
+    inputs
+        .into_iter()
+        .for_each(|input| insert.handle(Moment::ORIGIN, input));
     core::iter::from_fn(|| insert.poll()).collect()
 }
 
@@ -92,7 +94,10 @@ fn a_value_that_l2_does_not_take_stays_on_this_node() {
     let l2 = L2Use::Unfit;
     let mut insert = captured(InsertConfig { l2, ..CONFIG }, Delivery::InLog, None);
     let local = Action::Finish(InsertOutcome::Local);
-    assert_eq!(run(&mut insert, [LOCKED]), [Action::ReleaseLock, Action::StoreInL1, local]);
+    assert_eq!(
+        run(&mut insert, [LOCKED]),
+        [Action::ReleaseLock, Action::StoreInL1, local]
+    );
 }
 
 #[test]

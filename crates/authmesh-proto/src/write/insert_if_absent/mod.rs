@@ -205,7 +205,9 @@ impl InsertIfAbsent {
 fn plan_insert(place: Option<Place>, occupant: Option<Occupant>, tag_logs: &[TagLog]) -> Result<Action, Outcome> {
     // With the position that this node has applied, an invalidation that it has not read yet would count as later than
     // the value. That position only serves while a tag's shard is down, which must not fail the keys of other shards.
-    let positions = tag_logs.iter().map(|log| Some((log.channel, log.head.or(log.applied)?)));
+    let positions = tag_logs
+        .iter()
+        .map(|log| Some((log.channel, log.head.or(log.applied)?)));
     let (place, positions) = place.zip(positions.collect()).ok_or(Outcome::NoLog)?;
     let replaces = occupant.map_or(Ok(None), replaceable_record)?;
     Ok(Action::Insert {

@@ -56,7 +56,10 @@ fn insert(replaces: Option<&[u8]>) -> Action {
 #[test]
 fn l2_chooses_the_winner_of_a_free_key() {
     for (reply, expected) in [
-        (StoreReply::Stored, &[Action::ForgetInL1, Action::Finish(Outcome::Won)][..]),
+        (
+            StoreReply::Stored,
+            &[Action::ForgetInL1, Action::Finish(Outcome::Won)][..],
+        ),
         (StoreReply::Refused, &[Action::Finish(Outcome::Lost)]),
         (StoreReply::Failed, &[Action::Finish(Outcome::Failed)]),
     ] {

@@ -60,7 +60,11 @@ fn only_entries_about_other_keys_may_follow_the_miss() {
         (vec![OpenedPayload::NewEpoch], false),
     ] {
         let entries = log(later);
-        assert_eq!(accepts(&entries, &entries.last().unwrap().head), expected, "{entries:?}");
+        assert_eq!(
+            accepts(&entries, &entries.last().unwrap().head),
+            expected,
+            "{entries:?}"
+        );
     }
 }
 
