@@ -11,6 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod thread_cache;
+mod window;
 
 use std::hash::{BuildHasher, Hasher};
 

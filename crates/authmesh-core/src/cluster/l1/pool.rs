@@ -1,5 +1,5 @@
 //! A memory limit that one or more L1 stores share. mini-moka enforces the limit by evicting the least frequently used
-//! rows, whichever store they are in.
+//! rows, whichever store they are in. A new row first passes through a [`Window`].
 //!
 //! mini-moka holds a [`Handle`] to each row, but lookups use the store's own index. Dropping a row's last handle
 //! removes the row from that index, so the handle's `Drop` serves as an eviction listener.
@@ -16,9 +16,17 @@ use mini_moka::sync::{Cache, ConcurrentCacheExt as _};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use super::index::Index;
+use super::window::Window;
 use super::{FirstWordHasher, Row};
 
-type Moka = Cache<PoolKey, Handle, FirstWordHasher>;
+/// The window gets one in this many bytes of the limit.
+const WINDOW_SHARE: u64 = 20;
+
+/// The owners of the rows' handles.
+pub(super) struct Tiers {
+    window: Mutex<Window<Handle>>,
+    moka: Cache<PoolKey, Handle, FirstWordHasher>,
+}
 
 /// A store's map from keys to rows, as the pool sees it.
 pub(super) trait RowIndex: Send + Sync {
@@ -78,7 +86,7 @@ impl Drop for Handle {
 
 pub(crate) struct Pool {
     /// Replaced when the limit changes, because a mini-moka cache cannot be resized.
-    moka: RwLock<Moka>,
+    tiers: RwLock<Tiers>,
     /// The total size of all rows, which `limit` bounds.
     bytes: AtomicU64,
     limit: AtomicU64,
@@ -92,20 +100,13 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(bytes: u64) -> Arc<Self> {
         Arc::new(Self {
-            moka: RwLock::new(Self::new_moka(bytes)),
+            tiers: RwLock::new(Tiers::new(bytes)),
             bytes: AtomicU64::new(0),
             limit: AtomicU64::new(bytes),
             indexes: Mutex::default(),
             released: Mutex::default(),
             has_released: AtomicBool::new(false),
         })
-    }
-
-    fn new_moka(bytes: u64) -> Moka {
-        Cache::builder()
-            .max_capacity(bytes)
-            .weigher(|_, handle: &Handle| handle.row.state().weight())
-            .build_with_hasher(FirstWordHasher::default())
     }
 
     pub(super) fn add<R: Row>(&self, index: &Arc<Index<R>>) {
@@ -125,9 +126,9 @@ impl Pool {
 
     /// Replaces the mini-moka cache. `None` keeps the limit.
     fn rebuild(&self, bytes: Option<u64>) {
-        let mut moka = self.moka.write();
+        let mut tiers = self.tiers.write();
         let limit = bytes.unwrap_or_else(|| self.limit());
-        let new_cache = Self::new_moka(limit);
+        let new_cache = Tiers::new(limit);
         let indexes = if limit < self.limit() {
             Vec::new()
         } else {
@@ -136,20 +137,20 @@ impl Pool {
         for index_ref in indexes {
             let rows = index_ref.upgrade().map(|index| index.rows()).unwrap_or_default();
             for row in rows {
-                insert(&new_cache, row, Weak::clone(&index_ref));
+                new_cache.insert(row, Weak::clone(&index_ref));
             }
         }
         self.limit.store(limit, Ordering::Relaxed);
-        let old_cache = std::mem::replace(&mut *moka, new_cache);
-        drop(moka);
+        let old_cache = std::mem::replace(&mut *tiers, new_cache);
+        drop(tiers);
         // This evicts the rows that were not copied, because their last handles are in the old cache.
         drop(old_cache);
         self.run_pending();
     }
 
     /// A guard for inserting and removing rows. While it is held, the limit cannot change.
-    pub(super) fn lock_limit(&self) -> PoolGuard<'_> {
-        PoolGuard(self.moka.read())
+    pub(super) fn lock_limit(&self) -> RwLockReadGuard<'_, Tiers> {
+        self.tiers.read()
     }
 
     #[inline]
@@ -179,8 +180,9 @@ impl Pool {
     /// Reports a hit to mini-moka, unless the limit is being changed.
     #[cold]
     pub(super) fn count_hit(&self, key: &PoolKey) {
-        if let Some(moka) = self.moka.try_read() {
-            drop(moka.get(key));
+        if let Some(tiers) = self.tiers.try_read() {
+            // For a row in the window this is a miss, which counts too.
+            drop(tiers.moka.get(key));
         }
         self.free_released();
     }
@@ -203,27 +205,46 @@ impl Pool {
 
     /// Runs the pending work of mini-moka, which it otherwise does during reads and writes.
     pub(super) fn run_pending(&self) {
-        self.lock_limit().0.sync();
+        self.lock_limit().moka.sync();
         self.free_released();
     }
 }
 
-pub(super) struct PoolGuard<'a>(RwLockReadGuard<'a, Moka>);
+impl Tiers {
+    fn new(bytes: u64) -> Self {
+        let window_bytes = bytes / WINDOW_SHARE;
+        Self {
+            window: Mutex::new(Window::new(window_bytes)),
+            moka: Cache::builder()
+                .max_capacity(bytes - window_bytes)
+                .weigher(|_, handle: &Handle| handle.row.state().weight())
+                .build_with_hasher(FirstWordHasher::default()),
+        }
+    }
 
-impl PoolGuard<'_> {
     pub(super) fn insert(&self, row: Arc<dyn Row>, index_ref: Weak<dyn RowIndex>) {
-        insert(&self.0, row, index_ref);
+        let PoolKey { word, serial } = row.state().pool_key();
+        // Report a miss for this key, because a full mini-moka only admits keys that were requested. Lookups do not
+        // report their misses, so that invalid tokens, which are never inserted, do not affect eviction.
+        drop(self.moka.get(&PoolKey::new(word, 0)));
+
+        let weight = row.state().weight().into();
+        let leaving = self.window.lock().push(serial, weight, Handle::new(row, index_ref));
+        for handle in leaving {
+            let state = handle.row.state();
+            self.moka.insert(state.pool_key(), handle.clone());
+            // The row may have been removed while neither the window nor mini-moka had it.
+            if state.is_gone() {
+                self.moka.invalidate(&state.pool_key());
+            }
+        }
     }
 
+    /// Call this after the row has left its index.
     pub(super) fn remove(&self, key: &PoolKey) {
-        self.0.invalidate(key);
+        let handle = self.window.lock().remove(key.serial);
+        if handle.is_none() {
+            self.moka.invalidate(key);
+        }
     }
-}
-
-fn insert(moka: &Moka, row: Arc<dyn Row>, index_ref: Weak<dyn RowIndex>) {
-    let key = row.state().pool_key();
-    // Report a miss for this key, because a full mini-moka only admits keys that were requested. Lookups do not
-    // report their misses, so that invalid tokens, which are never inserted, do not affect eviction.
-    drop(moka.get(&PoolKey::new(key.word, 0)));
-    moka.insert(key, Handle::new(row, index_ref));
 }

@@ -132,6 +132,22 @@ fn rows_that_remain_survive_when_the_space_of_others_is_freed() {
 }
 
 #[test]
+fn a_full_store_keeps_its_newest_rows_and_then_those_that_are_read() {
+    let store = Store::new(&Pool::new(1_000_000));
+    (0..2_000).for_each(|n| store.insert(item(n, 0)));
+    store.sync();
+    let mut newest = 1_950..2_000;
+    assert!(newest.all(|n| store.get(&key(n)).is_some()));
+
+    (0..100).for_each(|_| assert!(version(&store, 1_999).is_some()));
+    store.sync();
+    (2_000..2_100).for_each(|n| store.insert(item(n, 0)));
+    store.sync();
+    assert_eq!(version(&store, 1_999), Some(0));
+    assert!(store.weighted_size() <= 1_000_000);
+}
+
+#[test]
 fn a_row_larger_than_the_store_is_not_kept() {
     let store = Store::new(&Pool::new(500));
     store.insert(item(1, 0));
@@ -301,10 +317,10 @@ fn rejecting_a_row_does_not_affect_the_next_with_its_key() {
     }
     // Half a second after its last work, mini-moka waits for 64 calls before the next.
     std::thread::sleep(std::time::Duration::from_millis(600));
-    // Its popularity is lower than that of the five rows that it would replace, but higher than that of a single one.
+    // It is too large for the window. Its popularity is lower than that of the six rows that it would replace, but higher than that of a single one.
     let large = Arc::into_inner(item(200, 0)).unwrap();
     store.insert(Arc::new(Item {
-        bytes: 5_000 - ROW_OVERHEAD,
+        bytes: 6_000 - ROW_OVERHEAD,
         ..large
     }));
     store.insert(item(200, 1));
