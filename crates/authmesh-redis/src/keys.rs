@@ -1,6 +1,6 @@
 //! The names of Redis keys. The keys of a channel share a hash tag, and so a hash slot of a Redis Cluster.
 
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin};
+use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Origin, ScopeId};
 use authmesh_proto::revocations::{BUCKETS, bucket_of_hour};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -91,6 +91,16 @@ impl Keys {
     /// The key of a counter that the application increments through the cache API.
     pub(crate) fn counter(&self, name: &EntryName) -> String {
         self.named_key("c:", name)
+    }
+
+    /// The key that says which clear a counter follows.
+    pub(crate) fn followed_clear(&self, name: &EntryName) -> String {
+        self.named_key("c:follows:", name)
+    }
+
+    /// The key that identifies the last clear of a group of counters.
+    pub(crate) fn last_clear(&self, channel: ChannelId, group: &ScopeId) -> String {
+        self.key(channel, &format!("c:clear:{}", hex::encode(group.as_bytes())))
     }
 
     /// The hash in which the members register.

@@ -384,7 +384,7 @@ fn parse_table(channel: ChannelId, reply: Value, server: ServerId) -> Option<Sto
     Some(StoredTable {
         head,
         marks: revocations,
-        same: unchanged_buckets,
+        equal_buckets: unchanged_buckets,
         bare: log_only,
         server,
     })

@@ -10,6 +10,7 @@ const WRITES: &str = "#!lua\n";
 const READS: &str = "#!lua flags=no-writes\n";
 
 // Lua functions that several scripts share.
+const COUNTERS: &str = include_str!("scripts/counters.lua");
 const HOLDERS: &str = include_str!("scripts/holders.lua");
 const LIB: &str = include_str!("scripts/lib.lua");
 const APPEND: &str = include_str!("scripts/append.lua");
@@ -38,6 +39,7 @@ pub(crate) struct Scripts {
     pub(crate) replace: Script,
     pub(crate) increment: Script,
     pub(crate) counter: Script,
+    pub(crate) clear_counters: Script,
     // Registrations and statistics.
     pub(crate) register: Script,
     pub(crate) list: Script,
@@ -67,9 +69,10 @@ impl Scripts {
             unhold: script(&[WRITES, LIB, HOLDERS, include_str!("scripts/unhold.lua")]),
             insert: script(&[WRITES, LIB, include_str!("scripts/insert.lua")]),
             replace: script(&[WRITES, LIB, include_str!("scripts/replace.lua")]),
-            increment: script(&[WRITES, include_str!("scripts/increment.lua")]),
-            // `ALLOW_OOM`, because this script can delete the counter, which frees memory.
-            counter: script(&[ALLOW_OOM, include_str!("scripts/counter.lua")]),
+            increment: script(&[WRITES, COUNTERS, include_str!("scripts/increment.lua")]),
+            // `ALLOW_OOM`, because these scripts can delete counters, which frees memory.
+            counter: script(&[ALLOW_OOM, COUNTERS, include_str!("scripts/counter.lua")]),
+            clear_counters: script(&[ALLOW_OOM, COUNTERS, include_str!("scripts/clear_counters.lua")]),
             // `ALLOW_OOM`, because a node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),

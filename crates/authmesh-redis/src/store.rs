@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
+use authmesh_core::ports::{
+    BoxFuture, CounterAccess, CounterKey, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead,
+};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position, ScopeId};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};
 use redis::Value;
@@ -193,29 +195,21 @@ impl Store for RedisAdapter {
         })
     }
 
-    fn increment(&self, name: EntryName, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
+    fn increment(&self, key: CounterKey, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         Box::pin(async move {
-            let increment = self
-                .scripts()
-                .increment
-                .call()
-                .key(self.keys().counter(&name))
-                .number(amount)
-                .number(millis(ttl));
-            let sum = bytes(self.values().invoke(entry_slot(&name), &increment).await?);
+            let increment = self.counter_call(&self.scripts().increment, &key);
+            let increment = increment.number(amount).number(millis(ttl));
+            let sum = bytes(self.values().invoke(entry_slot(&key.name), &increment).await?);
             sum.and_then(|text| std::str::from_utf8(&text).ok()?.parse().ok())
                 .ok_or_else(|| unreadable(self.link().peer()))
         })
     }
 
-    /// Reads a counter, and with `delete` also removes it.
-    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+    fn counter(&self, key: CounterKey, access: CounterAccess) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         Box::pin(async move {
-            let counter = self.scripts().counter.call().key(self.keys().counter(&name));
-            let reply = self
-                .values()
-                .invoke(entry_slot(&name), &counter.number(u8::from(delete)))
-                .await?;
+            let counter = self.counter_call(&self.scripts().counter, &key);
+            let counter = counter.number(u8::from(access == CounterAccess::Take));
+            let reply = self.values().invoke(entry_slot(&key.name), &counter).await?;
             if reply == Value::Nil {
                 return Ok(None);
             }
@@ -223,9 +217,32 @@ impl Store for RedisAdapter {
             value.map(Some).ok_or_else(|| unreadable(self.link().peer()))
         })
     }
+
+    fn clear_counters(&self, channel: ChannelId, group: ScopeId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
+        Box::pin(async move {
+            let clear = self.scripts().clear_counters.call();
+            let clear = clear.key(self.keys().last_clear(channel, &group)).arg(nonce.as_bytes());
+            self.values()
+                .invoke(SlotId::for_channel(channel), &clear)
+                .await
+                .map(drop)
+        })
+    }
 }
 
 impl RedisAdapter {
+    /// Begins a script call with the keys that `counters.lua` describes.
+    fn counter_call<'a>(&self, script: &'a Script, CounterKey { name, group }: &CounterKey) -> Call<'a> {
+        let keys = self.keys();
+        let call = script.call().key(keys.counter(name));
+        match group {
+            Some(group) => call
+                .key(keys.followed_clear(name))
+                .key(keys.last_clear(name.slot().channel, group)),
+            None => call,
+        }
+    }
+
     /// Begins a script call with the keys of the log and the entry, and the number of their channel.
     fn entry_call<'a>(&self, script: &'a Script, name: &EntryName) -> Call<'a> {
         let channel = name.slot().channel;

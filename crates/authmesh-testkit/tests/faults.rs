@@ -71,7 +71,7 @@ async fn every_call(port: &Faulty<Cluster>) -> Vec<(Op, Result<(), PortError>)> 
             Op::InsertIfAbsent,
             ended(port.insert_if_absent(NAME, vec![5], None, TTL).await),
         ),
-        (Op::Increment, ended(port.increment(NAME, 1, TTL).await)),
+        (Op::Increment, ended(port.increment(NAME.into(), 1, TTL).await)),
         (Op::Announce, ended(port.announce(vec![1], vec![2]).await)),
         (Op::IsRegistered, ended(port.is_registered(vec![1]).await)),
         (Op::Forget, ended(port.forget(vec![1]).await)),
@@ -145,7 +145,7 @@ async fn only_lose_answer_executes_the_call() {
 async fn double_executes_the_call_twice() {
     let port = cluster();
     port.faults().on(Op::Increment).double();
-    assert_eq!(port.increment(NAME, 1, TTL).await, Ok(2));
+    assert_eq!(port.increment(NAME.into(), 1, TTL).await, Ok(2));
 }
 
 #[tokio::test(start_paused = true)]
@@ -166,12 +166,16 @@ async fn hanging_calls_continue_when_the_fault_is_lifted() {
     let port = cluster();
     let increment = || {
         let port = Arc::clone(&port);
-        tokio::spawn(async move { port.increment(NAME, 1, TTL).await })
+        tokio::spawn(async move { port.increment(NAME.into(), 1, TTL).await })
     };
     let before = port.faults().on(Op::Increment).once().hang();
     let waiting = increment();
     with_deadline("a hanging call", before.wait_for_held(1)).await;
-    assert_eq!(port.inner().increment(NAME, 0, TTL).await, Ok(0), "not carried out yet");
+    assert_eq!(
+        port.inner().increment(NAME.into(), 0, TTL).await,
+        Ok(0),
+        "not carried out yet"
+    );
     before.lift();
     assert_eq!(with_deadline("the end of the call", waiting).await.unwrap(), Ok(1));
     assert_eq!(before.held(), 0);
@@ -179,7 +183,7 @@ async fn hanging_calls_continue_when_the_fault_is_lifted() {
     let answer = port.faults().on(Op::Increment).once().hang_response();
     let waiting = increment();
     with_deadline("a hanging answer", answer.wait_for_held(1)).await;
-    assert_eq!(port.inner().increment(NAME, 0, TTL).await, Ok(2), "carried out");
+    assert_eq!(port.inner().increment(NAME.into(), 0, TTL).await, Ok(2), "carried out");
     // Faults that are created in the meantime apply as well.
     let third = port.faults().on(Op::Commit).once().hang();
     let committing = tokio::spawn({

@@ -299,7 +299,7 @@ async fn invalidations_only_delete_their_entry(env: TestEnv) {
 
 async fn invalidations_do_not_affect_counters(env: TestEnv) {
     let name = entry_name(channel(9), 1);
-    let count = async |by| env.a.store.increment(name, by, super::fixture::LONG_TTL).await;
+    let count = async |by| env.a.store.increment(name.into(), by, super::fixture::LONG_TTL).await;
     assert_eq!(count(3).await, Ok(3));
     env.a.commit(invalidation_commit(name)).await;
     assert_eq!(count(1).await, Ok(4));
@@ -479,19 +479,19 @@ async fn loads_omit_known_revocations(env: TestEnv) {
     }
     let everything = load(&env.b, c, Some([Digest([0xee; 16]); BUCKETS])).await;
     assert_eq!((everything.head, &everything.marks[..]), (head, &revocations[..]));
-    assert!((0..BUCKETS).all(|bucket| !everything.same.contains(bucket)));
+    assert!((0..BUCKETS).all(|bucket| !everything.equal_buckets.contains(bucket)));
 
     let nothing = load(&env.b, c, Some(digests(&revocations))).await;
     assert_eq!((nothing.head, nothing.marks), (head, Vec::new()));
     assert!(
-        (0..BUCKETS).all(|bucket| nothing.same.contains(bucket)),
+        (0..BUCKETS).all(|bucket| nothing.equal_buckets.contains(bucket)),
         "including empty buckets"
     );
 
     // If a revocation of bucket 2 is missing, the response contains the complete bucket.
     let part = load(&env.b, c, Some(digests(&revocations[..3]))).await;
     assert_eq!(part.marks, revocations[1..]);
-    assert!((0..BUCKETS).all(|bucket| part.same.contains(bucket) == (bucket != 2)));
+    assert!((0..BUCKETS).all(|bucket| part.equal_buckets.contains(bucket) == (bucket != 2)));
 
     // A higher rank changes the digest.
     let greater = revocation(1, 1, 9);

@@ -2,8 +2,8 @@
 //!
 //! This file tests values and counters. `locks.rs` tests locks, `waiting.rs` waiting for them, and `holds.rs` holds.
 
-use authmesh_core::ports::{LeaseOutcome, PortError};
-use authmesh_proto::ident::EntryName;
+use authmesh_core::ports::{CounterAccess, CounterKey, LeaseOutcome, PortError};
+use authmesh_proto::ident::{EntryName, ScopeId};
 
 use super::fixture::{LONG_TTL, SHORT_TTL, channel, entry_name, invalidation_commit, nonce, record};
 use super::{ClusterFactory, Peer, TestEnv, checks, holds, locks, waiting};
@@ -28,6 +28,7 @@ pub async fn suite(factory: &dyn ClusterFactory) {
         concurrent_increments_are_all_counted,
         counters_are_separate_from_values,
         a_counter_is_read_and_deleted,
+        a_clear_deletes_the_earlier_counters_of_its_group,
         increments_do_not_extend_the_lifetime,
     );
     holds::suite(factory).await;
@@ -42,7 +43,7 @@ async fn insert(peer: &Peer, name: EntryName, value: &[u8]) -> bool {
 
 async fn add(peer: &Peer, name: EntryName, by: i64) -> i64 {
     peer.store
-        .increment(name, by, LONG_TTL)
+        .increment(name.into(), by, LONG_TTL)
         .await
         .expect("the store answers")
 }
@@ -289,13 +290,38 @@ async fn counters_are_separate_from_values(env: TestEnv) {
 
 async fn a_counter_is_read_and_deleted(env: TestEnv) {
     let name = entry_name(channel(53), 1);
-    let counter = async |take| env.b.store.counter(name, take).await.expect("the store answers");
-    assert_eq!(counter(false).await, None);
+    let counter = async |access| {
+        env.b
+            .store
+            .counter(name.into(), access)
+            .await
+            .expect("the store answers")
+    };
+    assert_eq!(counter(CounterAccess::Read).await, None);
     add(&env.a, name, 3).await;
-    assert_eq!(counter(false).await, Some(3));
-    assert_eq!(counter(true).await, Some(3));
-    assert_eq!(counter(false).await, None);
+    assert_eq!(counter(CounterAccess::Read).await, Some(3));
+    assert_eq!(counter(CounterAccess::Take).await, Some(3));
+    assert_eq!(counter(CounterAccess::Read).await, None);
     assert_eq!(add(&env.a, name, 1).await, 1, "it begins again");
+}
+
+async fn a_clear_deletes_the_earlier_counters_of_its_group(env: TestEnv) {
+    let [read, incremented, unrelated] = [(1, 1), (2, 1), (3, 2)].map(|(name, group)| CounterKey {
+        name: entry_name(channel(53), 10 + name),
+        group: Some(ScopeId([group; 16])),
+    });
+    let add = async |key| env.a.store.increment(key, 1, LONG_TTL).await;
+    for _ in 0..2 {
+        for key in [read, incremented, unrelated] {
+            add(key).await.expect("the store answers");
+        }
+        let cleared = env.b.store.clear_counters(channel(53), ScopeId([1; 16]), nonce());
+        cleared.await.expect("the store answers");
+
+        assert_eq!(env.a.store.counter(read, CounterAccess::Read).await, Ok(None));
+        assert_eq!([add(incremented).await, add(incremented).await], [Ok(1), Ok(2)]);
+    }
+    assert_eq!(add(unrelated).await, Ok(3));
 }
 
 async fn increments_do_not_extend_the_lifetime(env: TestEnv) {
@@ -306,7 +332,7 @@ async fn increments_do_not_extend_the_lifetime(env: TestEnv) {
         let sum = env
             .a
             .store
-            .increment(name, 1, SHORT_TTL)
+            .increment(name.into(), 1, SHORT_TTL)
             .await
             .expect("the store answers");
         let restarted = sum == 1 && last > 1;

@@ -213,7 +213,7 @@ impl Channel {
         StoredTable {
             head: self.head().map(|head| Head { root, ..head }),
             marks: Vec::new(),
-            same: same_buckets,
+            equal_buckets: same_buckets,
             bare: Vec::new(),
             server: self.server,
         }
@@ -245,7 +245,7 @@ impl Channel {
         StoredTable {
             head: self.head(),
             marks: revocations.cloned().collect(),
-            same: same_buckets,
+            equal_buckets: same_buckets,
             server: self.server,
             bare: self
                 .log

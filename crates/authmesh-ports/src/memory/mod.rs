@@ -17,7 +17,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::ident::{CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, ServerId, StreamId};
+use authmesh_proto::ident::{
+    CHANNELS, ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId, ServerId, StreamId,
+};
 use authmesh_proto::log::{LogEntry, MAX_PAYLOAD, Payload};
 use authmesh_proto::revocations::Digests;
 use authmesh_proto::time::Moment;
@@ -30,9 +32,9 @@ use self::channel::Channel;
 use self::values::Values;
 use crate::clock::SystemClock;
 use crate::ports::{
-    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, CommitResponse, HoldOutcome, LeaseOutcome, Log, LogHeads,
-    LogSlice, LogStamp, MAX_STATS_BYTES, MemberEntry, Members, PortError, Store, StoreRead, StoredRevocation,
-    StoredTable,
+    BoxFuture, Bus, BusEvent, BusStream, Clock, Commit, CommitResponse, CounterAccess, CounterKey, HoldOutcome,
+    LeaseOutcome, Log, LogHeads, LogSlice, LogStamp, MAX_STATS_BYTES, MemberEntry, Members, PortError, Store,
+    StoreRead, StoredRevocation, StoredTable,
 };
 
 pub use fixed::FixedKeys;
@@ -630,20 +632,25 @@ impl Store for Cluster {
         )
     }
 
-    fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
+    fn increment(&self, key: CounterKey, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
         let now = self.now();
         ready(self.available().map(|mut state| {
             self.evict_to_limits(&mut state);
-            state.channel_mut(&name).values.increment(name, by, now, ttl)
+            state.channel_mut(&key.name).values.increment(key, by, now, ttl)
         }))
     }
 
-    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+    fn counter(&self, key: CounterKey, access: CounterAccess) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
         let now = self.now();
         ready(
             self.available()
-                .map(|mut state| state.channel_mut(&name).values.counter(name, delete, now)),
+                .map(|mut state| state.channel_mut(&key.name).values.counter(key.name, access, now)),
         )
+    }
+
+    fn clear_counters(&self, channel: ChannelId, group: ScopeId, _: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
+        let state = self.available();
+        ready(state.map(|mut state| state.channels[channel.index()].values.clear_counters(group)))
     }
 
     /// Evicts the cached values, but only if they belong to a single node.

@@ -108,7 +108,7 @@ async fn a_single_node_has_no_second_copy_of_its_revocations() {
     for known in [None, Some(known)] {
         let table = cluster.load(channel, known).await.unwrap();
         assert!(table.marks.is_empty());
-        assert!((0..BUCKETS).all(|bucket| table.same.contains(bucket)));
+        assert!((0..BUCKETS).all(|bucket| table.equal_buckets.contains(bucket)));
     }
     let from = Position {
         id: Default::default(),
@@ -145,7 +145,7 @@ async fn the_limit_of_values_does_not_affect_logs() {
     let head = cluster.heads().await.unwrap().heads[0];
     for n in 1..=100 {
         fill(&cluster, name(n)).await;
-        cluster.increment(name(n), 1, TTL).await.unwrap();
+        cluster.increment(name(n).into(), 1, TTL).await.unwrap();
     }
     let count: usize = cluster
         .state()
@@ -192,7 +192,13 @@ async fn a_hold_outlasts_the_values_of_a_full_store() {
     let reader = Nonce([2; 16]);
     let outcome = cluster.hold(name(0), writer, Duration::from_secs(5)).await.unwrap();
     assert_eq!(outcome, HoldOutcome::Taken);
-    assert_eq!(cluster.increment(name(0), 1, Duration::from_secs(5)).await.unwrap(), 1);
+    assert_eq!(
+        cluster
+            .increment(name(0).into(), 1, Duration::from_secs(5))
+            .await
+            .unwrap(),
+        1
+    );
     for n in 1..=100 {
         let stored = cluster.insert_if_absent(name(n), vec![0; 1_000], None, TTL);
         assert!(stored.await.unwrap());
@@ -201,7 +207,7 @@ async fn a_hold_outlasts_the_values_of_a_full_store() {
     assert_eq!(value(&cluster, name(100)).await, None);
     let locked = cluster.lease(name(0), reader, None, TTL).await.unwrap();
     assert_eq!(locked, LeaseOutcome::OnHold);
-    assert_eq!(cluster.increment(name(0), 1, TTL).await.unwrap(), 2);
+    assert_eq!(cluster.increment(name(0).into(), 1, TTL).await.unwrap(), 2);
 }
 
 #[tokio::test]

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
-use authmesh_proto::ident::EntryName;
+use authmesh_proto::ident::{EntryName, ScopeId};
 use authmesh_proto::record::Stored;
 use authmesh_proto::time::Moment;
+
+use crate::ports::{CounterAccess, CounterKey};
 
 /// The approximate cost of an entry in the map and in the eviction order.
 const ENTRY_OVERHEAD_BYTES: u64 = 192;
@@ -38,11 +40,17 @@ fn cached_size(value: &ExpiringBytes) -> u64 {
     }
 }
 
+#[derive(Clone, Copy)]
+struct Counter {
+    count: i64,
+    expires_at: Moment,
+    group: Option<ScopeId>,
+}
+
 #[derive(Default)]
 pub(super) struct Values {
     values: HashMap<EntryName, ExpiringBytes>,
-    /// Each count, and when it expires.
-    counters: HashMap<EntryName, (i64, Moment)>,
+    counters: HashMap<EntryName, Counter>,
     eviction_order: BTreeSet<(Kind, Moment, EntryName)>,
     /// The approximate size of all [`Kind::Cached`] entries.
     cached_bytes: u64,
@@ -74,27 +82,37 @@ impl Values {
     }
 
     /// Adds to a counter, which starts at 0 and expires after `ttl`.
-    pub(super) fn increment(&mut self, name: EntryName, by: i64, now: Moment, ttl: Duration) -> i64 {
-        let previous = self.counters.get(&name).copied();
-        if let Some((_, expires_at)) = previous.filter(|(_, expires_at)| *expires_at <= now) {
-            self.remove_entry((Kind::Counter, expires_at, name));
-        }
-        let (count, _) = self.counters.entry(name).or_insert_with(|| {
+    pub(super) fn increment(&mut self, key: CounterKey, by: i64, now: Moment, ttl: Duration) -> i64 {
+        let CounterKey { name, group } = key;
+        let count = self
+            .counter(name, CounterAccess::Read, now)
+            .unwrap_or(0)
+            .saturating_add(by);
+        let counter = self.counters.entry(name).or_insert_with(|| {
             let expires_at = now.plus(ttl);
             self.eviction_order.insert((Kind::Counter, expires_at, name));
-            (0, expires_at)
+            Counter {
+                count,
+                expires_at,
+                group,
+            }
         });
-        *count = count.saturating_add(by);
-        *count
+        counter.count = count;
+        count
     }
 
-    /// The value of a counter. With `take`, also deletes the counter.
-    pub(super) fn counter(&mut self, name: EntryName, take: bool, now: Moment) -> Option<i64> {
-        let (value, expires_at) = self.counters.get(&name).copied()?;
-        if take || expires_at <= now {
+    pub(super) fn counter(&mut self, name: EntryName, access: CounterAccess, now: Moment) -> Option<i64> {
+        let Counter { count, expires_at, .. } = *self.counters.get(&name)?;
+        if access == CounterAccess::Take || expires_at <= now {
             self.remove_entry((Kind::Counter, expires_at, name));
         }
-        (now < expires_at).then_some(value)
+        (now < expires_at).then_some(count)
+    }
+
+    pub(super) fn clear_counters(&mut self, group: ScopeId) {
+        for (name, counter) in self.counters.extract_if(|_, counter| counter.group == Some(group)) {
+            self.eviction_order.remove(&(Kind::Counter, counter.expires_at, name));
+        }
     }
 
     pub(super) fn expire(&mut self, now: Moment) {

@@ -79,7 +79,7 @@ pub trait Log: fmt::Debug + Send + Sync {
     ) -> BoxFuture<'_, Result<Vec<LogEntry>, PortError>>;
 
     /// An atomic read of a channel's head and revocations. Buckets whose digest matches `known` are omitted, and listed
-    /// in [`StoredTable::same`]. With `None`, nothing is omitted.
+    /// in [`StoredTable::equal_buckets`]. With `None`, nothing is omitted.
     ///
     /// # Errors
     /// When the table could not be read completely.
@@ -247,10 +247,10 @@ pub struct LogSlice {
 pub struct StoredTable {
     /// The log's head at the time of the read.
     pub head: Option<Head>,
-    /// Every revocation of the channel, except those in the buckets of [`StoredTable::same`].
+    /// Every revocation of the channel, except those in the buckets of [`StoredTable::equal_buckets`].
     pub marks: Vec<StoredRevocation>,
     /// The buckets that were omitted, because their digests match those that the caller passed.
-    pub same: Buckets,
+    pub equal_buckets: Buckets,
     /// Recent log-only entries that carry a statement. Their revocations may not be in the table and its digest yet.
     pub bare: Vec<LogEntry>,
     /// The server that has responded.

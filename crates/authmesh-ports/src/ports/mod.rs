@@ -60,7 +60,7 @@ pub use key_store::KeyStore;
 pub use keys::{FetchedBody, FetchedJwks, KeyFetch, KeySource, UpstreamError, UpstreamFault};
 pub use log::{Commit, CommitResponse, Effect, Log, LogHeads, LogSlice, LogStamp, StoredRevocation, StoredTable};
 pub use members::{MAX_STATS_BYTES, MemberEntry, Members, Registry};
-pub use store::{Store, StoreRead};
+pub use store::{CounterAccess, CounterKey, Store, StoreRead};
 pub use tokens::{ActiveToken, TokenSource, TokenState};
 
 use std::future::Future;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
-use authmesh_proto::ident::{EntryName, Nonce};
+use authmesh_proto::ident::{ChannelId, EntryName, Nonce, ScopeId};
 use authmesh_proto::log::Head;
 
 use super::{BoxFuture, PortError};
@@ -141,13 +141,20 @@ pub trait Store: fmt::Debug + Send + Sync {
     ///
     /// # Errors
     /// [`PortError`], whose variant says whether the counter may have changed.
-    fn increment(&self, name: EntryName, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>>;
+    fn increment(&self, key: CounterKey, amount: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>>;
 
-    /// The value of a counter, or `None` if there is none. After a call with `delete`, the counter starts anew.
+    /// The value of a counter, or `None` if there is none.
     ///
     /// # Errors
     /// As [`Store::increment`].
-    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>>;
+    fn counter(&self, key: CounterKey, access: CounterAccess) -> BoxFuture<'_, Result<Option<i64>, PortError>>;
+
+    /// Deletes the counters of a group that are in this channel. `nonce` is random, for a store that cannot list its
+    /// counters, and notes instead which clear each of them follows.
+    ///
+    /// # Errors
+    /// [`PortError`], whose variant says whether the counters may be deleted.
+    fn clear_counters(&self, channel: ChannelId, group: ScopeId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>>;
 
     /// Called under memory pressure. A store in this process's memory evicts its values, but no locks, holds or
     /// counters.
@@ -161,4 +168,28 @@ pub struct StoreRead {
     pub head: Option<Head>,
     /// The raw bytes under the name, not validated; `None` on a miss.
     pub value: Option<Vec<u8>>,
+}
+
+/// Identifies a counter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CounterKey {
+    /// The counter's name, which also selects its channel.
+    pub name: EntryName,
+    /// The group for [`Store::clear_counters`]. A name always has the same one.
+    pub group: Option<ScopeId>,
+}
+
+impl From<EntryName> for CounterKey {
+    fn from(name: EntryName) -> Self {
+        Self { name, group: None }
+    }
+}
+
+/// What [`Store::counter`] does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CounterAccess {
+    /// It only reads the counter.
+    Read,
+    /// It also deletes the counter, which then starts anew.
+    Take,
 }

@@ -164,7 +164,7 @@ impl ChannelTest<'_> {
         Store::read(adapter, entry).await?;
         // Twice, because creating a counter and adding to an existing one use different commands.
         for _ in 0..2 {
-            adapter.increment(entry, 1, VALUE_TTL).await?;
+            adapter.increment(entry.into(), 1, VALUE_TTL).await?;
         }
         Ok(())
     }

@@ -177,7 +177,7 @@ async fn full_server_rejects_values_but_accepts_revocations() {
             .await
             .map(drop),
     );
-    is_full(adapter.increment(entry(1), 1, LONG_TTL).await.map(drop));
+    is_full(adapter.increment(entry(1).into(), 1, LONG_TTL).await.map(drop));
     // Without its registration a node would be blind.
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     let revocation = revocation(1);
@@ -347,7 +347,7 @@ async fn the_permissions_that_are_listed_are_enough() {
         .await
         .unwrap();
     for _ in 0..2 {
-        adapter.increment(entry(1), 1, LONG_TTL).await.unwrap();
+        adapter.increment(entry(1).into(), 1, LONG_TTL).await.unwrap();
     }
     adapter.announce(b"m".to_vec(), b"r".to_vec()).await.unwrap();
     assert_eq!(adapter.list().await.unwrap().len(), 1);

@@ -274,7 +274,7 @@ async fn migrating_hash_slot_loses_no_revocation() {
             Err(PortError::Unavailable(_)) => {}
             other => panic!("{step}: {other:?}"),
         }
-        adapter.increment(entry(3), 1, LONG_TTL).await.unwrap();
+        adapter.increment(entry(3).into(), 1, LONG_TTL).await.unwrap();
         let started = start_epoch(&adapter, Some(Epoch(unique()))).await;
         assert_eq!(started, Ok(false), "{step}");
     }

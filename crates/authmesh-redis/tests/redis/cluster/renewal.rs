@@ -58,8 +58,8 @@ async fn the_address_is_followed_between_clusters_and_a_single_server() {
         })
         .await;
         wait_until_notified(&direct, &mut notifications).await;
-        direct.increment(entry(n), 1, LONG_TTL).await.unwrap();
-        assert_eq!(follower.increment(entry(n), 1, LONG_TTL).await, Ok(2));
+        direct.increment(entry(n).into(), 1, LONG_TTL).await.unwrap();
+        assert_eq!(follower.increment(entry(n).into(), 1, LONG_TTL).await, Ok(2));
     }
 }
 

@@ -152,7 +152,7 @@ async fn cluster_client_never_retries_a_sent_request() {
     })
     .await;
     let adapter = RedisAdapter::lazy(server.config()).unwrap();
-    let result = soon("an answer", adapter.increment(entry(1), 1, LONG_TTL)).await;
+    let result = soon("an answer", adapter.increment(entry(1).into(), 1, LONG_TTL)).await;
     assert!(matches!(result, Err(PortError::Unknown(_))), "{result:?}");
     assert_eq!(server.command_count("EVALSHA"), 1);
 }

@@ -207,7 +207,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         Answer::Table(table) => Reply::Table(StoredTable {
             head: table.head,
             marks: table.revocations.iter().map(to_stored_revocation).collect(),
-            same: Buckets::NONE,
+            equal_buckets: Buckets::NONE,
             bare: to_log_entries(&table.log_only),
             server: table.server,
         }),

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use authmesh_core::ports::{BoxFuture, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead};
-use authmesh_core::proto::ident::{EntryName, Nonce};
+use authmesh_core::ports::{
+    BoxFuture, CounterAccess, CounterKey, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead,
+};
+use authmesh_core::proto::ident::{ChannelId, EntryName, Nonce, ScopeId};
 use authmesh_core::proto::log::Head;
 
 use crate::faults::{Call, Faulty};
@@ -130,24 +132,32 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         Box::pin(self.faults.request(call, forward))
     }
 
-    fn increment(&self, name: EntryName, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
-        let call = Call::Increment { name, by, ttl };
-        let forward = move || self.inner.increment(name, by, ttl);
-        Box::pin(self.faults.request(call, forward))
+    fn increment(&self, key: CounterKey, by: i64, ttl: Duration) -> BoxFuture<'_, Result<i64, PortError>> {
+        let name = key.name;
+        let forward = move || self.inner.increment(key, by, ttl);
+        Box::pin(self.faults.request(Call::Increment { name, by, ttl }, forward))
     }
 
-    /// Reads a counter, and optionally deletes it. Faults are matched against this call as against an increment by 0.
-    fn counter(&self, name: EntryName, delete: bool) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
-        let call = Call::Increment {
-            name,
-            by: 0,
-            ttl: Duration::ZERO,
-        };
-        let forward = move || self.inner.counter(name, delete);
-        Box::pin(self.faults.request(call, forward))
+    fn counter(&self, key: CounterKey, access: CounterAccess) -> BoxFuture<'_, Result<Option<i64>, PortError>> {
+        let forward = move || self.inner.counter(key, access);
+        Box::pin(self.faults.request(increment_by_zero(key.name), forward))
+    }
+
+    fn clear_counters(&self, channel: ChannelId, group: ScopeId, nonce: Nonce) -> BoxFuture<'_, Result<(), PortError>> {
+        let forward = move || self.inner.clear_counters(channel, group, nonce);
+        Box::pin(
+            self.faults
+                .request(increment_by_zero(EntryName::first_in(channel)), forward),
+        )
     }
 
     fn free_memory(&self) {
         self.inner.free_memory();
     }
+}
+
+/// Faults are matched against the other calls about counters as against this one.
+const fn increment_by_zero(name: EntryName) -> Call {
+    let ttl = Duration::ZERO;
+    Call::Increment { name, by: 0, ttl }
 }
