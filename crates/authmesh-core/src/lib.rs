@@ -69,7 +69,7 @@
 //   setup:   variables, redis_note, certificates, validity, key_files, reload, secrets, public_keys, file, host, values, units
 //   revoke:  sign_out, logout, revoker, follow
 //   verify:  verifier, possession, misses, verdict, recheck, introspection, issuer, offline, claims, policy
-//   cluster: snapshot, cache, capacity, node, l1
+//   cluster: snapshot, cache, capacity, node, l2, pace, l1
 //   base:    problems, reports, telemetry, keyring, text, error, thread, limits, atomic_file
 
 /// The builder and handle of a node, with its metrics and consistency checks.
@@ -129,7 +129,9 @@ mod cluster {
     pub(crate) mod cache;
     pub(crate) mod capacity;
     pub(crate) mod l1;
+    pub(crate) mod l2;
     pub(crate) mod node;
+    pub(crate) mod pace;
     pub(crate) mod snapshot;
 }
 
@@ -154,15 +156,17 @@ pub mod internal {
     pub use crate::base::reports::{Outage, Topic, client_address, without_tokens};
     pub use crate::base::telemetry::{RolloutCounters, RolloutResult};
     pub use crate::base::text::{self, claim_text};
-    pub use crate::cluster::cache::{InsertOutcome, count_refusal, insert_with_outcome};
+    pub use crate::cluster::cache::{insert_with_outcome, invalidate_tags, remote};
+    pub use crate::cluster::pace::{MAX_TURNS, Turn};
     pub use crate::mesh::builder::implicit_snapshot::{with_former_snapshot, with_implicit_snapshot};
-    pub use crate::mesh::handle::await_spare_time;
+    pub use crate::mesh::handle::{await_turn, try_take_turn};
     pub use crate::revoke::follow::{CacheTerms, Follower, FollowerCall, FollowerRules};
     pub use crate::revoke::revoker::API_KEYS_SUFFIX;
     pub use crate::revoke::sign_out;
     pub use crate::verify::claims::check_unsigned_payload;
     pub use crate::verify::verifier::RetainedVerification;
     pub use crate::verify::verifier::{Refusal, TokenWatch};
+    pub use authmesh_proto::write::insert::InsertOutcome;
 }
 
 #[doc(hidden)]
@@ -182,7 +186,7 @@ pub use base::problems::{Problem, Severity};
 pub use base::telemetry::{
     Counts, Latency, LatencyHistogram, Metric, MetricAttribute, MetricKind, NamespaceStats, metrics,
 };
-pub use cluster::cache::{Cache, CacheRead, CacheValue, Namespace, WriteOptions, WriteOutcome};
+pub use cluster::cache::{Cache, CacheRead, CacheValue, ChangeResult, Namespace, WriteOptions, WriteOutcome};
 pub use cluster::capacity::CacheMemory;
 pub use cluster::node::{Coherence, GossipHealth, GossipStats, Member, WhenBlind};
 pub use mesh::builder::{Builder, OwnTokens};

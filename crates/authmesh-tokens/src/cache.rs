@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use authmesh_core::jose::base64url;
-use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, CacheValue, Namespace, WriteOptions};
+use authmesh_core::{AuthMesh, BuildError, Cache, CacheError, CacheValue, ChangeResult, Namespace, WriteOptions};
 use authmesh_proto::time::Unix;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ use crate::value::{TokenId, constant_time_eq};
 
 /// Limit on the rows that one query returns: an owner's list, or a page of the table.
 pub(crate) const MAX_ROWS: usize = 1000;
-/// The limit on the keys of [`Cache::write`].
+/// Token records are not paced, so this bounds the invalidations that one write submits at once.
 pub(crate) const MAX_OWNERS_PER_WRITE: usize = 64;
 /// How long an owner's records stay out of the caches while the application's own transaction may change them.
 #[cfg(feature = "sql")]
@@ -132,7 +132,7 @@ impl RecordCache {
             })
             .await
             .map_err(|error| match error {
-                CacheError::Load(error) => error.into(),
+                CacheError::Load(error) => Arc::unwrap_or_clone(error).into(),
                 other => Error::unavailable(other.to_string()),
             })
     }
@@ -145,8 +145,12 @@ impl RecordCache {
         };
         let owner = match self.owner_by_id.get_or_load(id.as_bytes(), load).await {
             Ok(owner) => owner,
-            Err(CacheError::Load(LoadError::Missing)) => return Ok(None),
-            Err(CacheError::Load(LoadError::Failed(error))) => return Err(error.into()),
+            Err(CacheError::Load(error)) => {
+                return match Arc::unwrap_or_clone(error) {
+                    LoadError::Missing => Ok(None),
+                    LoadError::Failed(error) => Err(error.into()),
+                };
+            }
             Err(other) => return Err(Error::unavailable(other.to_string())),
         };
         let cached_records = self.by_owner(&owner).await?;
@@ -229,8 +233,11 @@ impl RecordCache {
         let (sender, mut result) = oneshot::channel();
         // `Cache::write` runs the closure, then waits for the invalidation. The channel delivers the result earlier.
         let write = self.records_by_owner.write_with(rules, owners, || async move {
+            let result = change.await;
+            let end = result.as_ref().map(drop).map_err(StoreError::clone);
             // The caller may have been cancelled.
-            let _ = sender.send(change.await);
+            let _ = sender.send(result);
+            ChangeResult::new(end).definite_if(|error| !error.is_outcome_unknown())
         });
 
         tokio::select! {
@@ -251,7 +258,8 @@ impl RecordCache {
     pub(crate) async fn suspend_caching(&self, owner: &str) -> Result<(), Error> {
         // An empty write invalidates the entry, and `linger` keeps it uncached afterwards.
         let rules = WriteOptions::default().linger(TRANSACTION_CACHE_PAUSE);
-        let _outcome = self.records_by_owner.write_with(rules, [owner], || async {}).await?;
+        let nothing = || async { Ok::<_, StoreError>(()) };
+        let _outcome = self.records_by_owner.write_with(rules, [owner], nothing).await?;
         Ok(())
     }
 
@@ -276,7 +284,7 @@ impl RecordCache {
         self.try_lock_job(job, period).await.unwrap_or(true)
     }
 
-    async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError<()>> {
+    async fn try_lock_job(&self, job: &str, period: Duration) -> Result<bool, CacheError> {
         let lock = CacheValue::new(()).lifetime(period);
         match self.job_locks.insert_if_absent(job, lock).await {
             // Another node has taken the lock within its period.

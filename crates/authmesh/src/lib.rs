@@ -105,8 +105,8 @@ pub use environment::WithEnvironment;
 #[doc(inline)]
 pub use authmesh_core::{
     AgeLimit, AuthMesh, BatchError, BuildError, Builder, BulkProgress, BulkRevocation, Cache, CacheError, CacheMemory,
-    CacheRead, CacheValue, Claim, ClaimNames, ClaimRule, ClaimsError, CleanupCounts, Client, Coherence, CommitState,
-    ComparisonCounts, Confirm, Confirmer, ConsistencyReport, Counts, Decision, EffectStatus, EndReason,
+    CacheRead, CacheValue, ChangeResult, Claim, ClaimNames, ClaimRule, ClaimsError, CleanupCounts, Client, Coherence,
+    CommitState, ComparisonCounts, Confirm, Confirmer, ConsistencyReport, Counts, Decision, EffectStatus, EndReason,
     ExplainedBinding, ExplainedIssuer, ExplainedKey, ExplainedProvider, ExplainedRecheck, ExplainedRevocation,
     ExplainedTime, Explanation, Fault, Findings, GossipConfig, GossipHealth, GossipStats, Health, Inconsistency,
     InconsistencyDetail, IssuerStatus, IssuerTemplate, JwtId, KeyPolicy, KeyRing, KeyRingError, Latency,

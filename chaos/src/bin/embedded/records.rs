@@ -82,7 +82,7 @@ async fn change(State(records): State<Records>, Path(record): Path<String>) -> R
 
 async fn invalidate(State(records): State<Records>, Path(record): Path<String>) -> StatusCode {
     match records.versions.remove(record).await {
-        Ok(true) => StatusCode::OK,
+        Ok(state) if state.is_committed() => StatusCode::OK,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     }
 }

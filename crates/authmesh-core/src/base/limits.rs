@@ -5,6 +5,7 @@ use std::time::Duration;
 
 /// The longest lifetime of a token that a policy can accept.
 pub(crate) const TOKEN_LIFETIME: Duration = Duration::from_secs(7 * 86_400);
+pub(crate) const DEFAULT_TOKEN_LIFETIME: Duration = Duration::from_secs(86_400);
 
 /// The default limit on the active revocations of a cluster, and separately on its invalidated tags.
 pub(crate) const REVOCATIONS: usize = 1_000_000;
@@ -49,7 +50,7 @@ pub(crate) const ENTRY_TAGS: usize = 16;
 /// The namespaces that have their own label in metrics.
 pub(crate) const COUNTED_NAMESPACES: usize = 32;
 /// The maximum number of different keys in one call of `Cache::write`.
-pub(crate) const MAX_KEYS_PER_WRITE: usize = 64;
+pub(crate) const MAX_KEYS_PER_WRITE: usize = 10_000;
 pub(crate) const MAX_TAGS_PER_WRITE: usize = 64;
 /// Bounds the fills that one `Cache::get_or_load_many` runs at a time, and the size of its queries.
 pub(crate) const MAX_KEYS_PER_LOAD: usize = 256;

@@ -6,12 +6,20 @@ use std::time::Duration;
 
 /// `humantime` panics if a sum is exactly 2^64 s, which takes a longer string.
 const MAX_DURATION_BYTES: usize = 20;
+const OUT_OF_RANGE: &str = "is too large or too precise";
 /// Each unit that is printed, with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
 
 /// Parses a whole number of milliseconds, such as `30s`, `1h30m`, `1.5h` or `7d`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    let duration = parse_precise_duration(text)?;
+    let is_whole = duration.subsec_nanos().is_multiple_of(1_000_000);
+    is_whole.then_some(duration).ok_or_else(|| OUT_OF_RANGE.into())
+}
+
+/// Like [`parse_duration`], but also accepts what programs print, such as `59m59.999876543s`.
+pub fn parse_precise_duration(text: &str) -> Result<Duration, String> {
     if text.len() > MAX_DURATION_BYTES {
         return Err(format!(
             "is longer than {MAX_DURATION_BYTES} bytes: use a duration such as \"30s\""
@@ -19,8 +27,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     }
     match humantime::parse_duration(text) {
         Ok(_) if text.contains('M') => Err("has the unit M, which means months: use m for minutes".into()),
-        Ok(duration) if duration.subsec_nanos().is_multiple_of(1_000_000) => Ok(duration),
-        Ok(_) | Err(humantime::DurationError::NumberOverflow) => Err("is too large or too precise".into()),
+        Ok(duration) => Ok(duration),
+        Err(humantime::DurationError::NumberOverflow) => Err(OUT_OF_RANGE.into()),
         Err(_) if text.parse::<u64>().is_ok() => Err(missing_duration_unit(text)),
         Err(_) => Err("is not a duration such as \"30s\", \"1h30m\" or \"1.5h\" (units: ms, s, m, h, d)".into()),
     }

@@ -252,7 +252,7 @@ async fn a_new_node_is_sent_the_revocations_but_no_finished_write() {
 async fn a_new_node_gets_an_invalidation_that_the_log_lacks() {
     let (testbed, [a, b]) = cluster_with_trimmed_log(MANY).await;
     let _outages = [&a, &b].map(|site| site.wire.faults().on(Op::Commit).fail());
-    assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+    assert!(cache(&a.mesh).remove(KEY).await.unwrap().is_committed());
 
     let c = testbed.site("c").await;
     until("c is coherent", || c.is_coherent()).await;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use authmesh_core::clock::ManualClock;
 use authmesh_core::memory::Cluster;
 use authmesh_core::ports::Effect;
-use authmesh_core::{AuthMesh, RevokeError, WriteError, WriteOptions};
+use authmesh_core::{AuthMesh, CacheError, WriteError, WriteOptions};
 use authmesh_testkit::{Action, Call, Fault, Faults};
 use tokio::sync::{Notify, oneshot};
 
 use crate::support::{
-    TestIssuer, Wire, cache, entry, eventually, faulty_wire, manual_clock_cluster, node, node_through, until,
-    until_invalidated, with_deadline,
+    TestIssuer, Wire, cache, entry, eventually, faulty_wire, manual_clock_cluster, no_change, node, node_through,
+    until, until_invalidated, with_deadline,
 };
 
 const KEY: &str = "user:1";
@@ -182,6 +182,7 @@ async fn a_writer_that_dies_anywhere_leaves_nothing_old() {
                 death.now();
                 pending::<()>().await;
             }
+            no_change().await
         };
         let users = cache(&scene.writer);
         let writing = tokio::spawn(async move { users.write([KEY], write).await });
@@ -211,10 +212,13 @@ async fn a_write_invalidates_its_keys_and_releases_them() {
         // Reads are answered during the write.
         assert_eq!(of_reader.read(&reader).await, "old");
         source.set("new");
-        7
+        Ok::<_, ()>(7)
     };
     let written = users.write([KEY], write).await.unwrap();
-    assert_eq!((*written.result(), written.held, written.committed), (7, true, true));
+    assert_eq!(
+        (*written.result(), written.held, written.committed),
+        (Ok(7), true, true)
+    );
     scene.nothing_old_is_left("after the write").await;
     // The clock stands still, so the hold was released and has not expired. New values are cached again.
     scene.source.set("changed behind the cache");
@@ -239,6 +243,7 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
     let panicking = users.write([KEY], || async move {
         source.set("second");
         assert!(source.now().is_empty(), "this test needs a panic");
+        no_change().await
     });
     assert_eq!(panicking.await.unwrap_err(), WriteError::NoAnswer);
     scene.nothing_old_is_left("after a panic").await;
@@ -253,6 +258,7 @@ async fn a_failed_or_abandoned_write_invalidates_its_keys() {
             started.0.send(()).unwrap();
             gone.notified().await;
             source.set("third");
+            no_change().await
         };
         of_caller.write([KEY], write).await
     });
@@ -271,7 +277,13 @@ async fn writes_work_in_an_outage_and_are_committed_later() {
     scene.wire.faults().cut();
     let source = scene.source.clone();
     let users = cache(&scene.writer);
-    let written = users.write([KEY], || async move { source.set("new") }).await.unwrap();
+    let written = users
+        .write([KEY], || async move {
+            source.set("new");
+            no_change().await
+        })
+        .await
+        .unwrap();
     assert!(!written.held);
     assert!(!written.committed);
     assert_eq!(scene.source.read(&scene.writer).await, "new", "the drop applies here");
@@ -300,7 +312,7 @@ async fn a_hold_that_is_lost_during_a_write_is_taken_again() {
         until_invalidated(&reader, KEY).await;
         death.now();
         source.set("new");
-        pending::<()>().await;
+        pending::<Result<(), ()>>().await
     };
     let users = cache(&scene.writer);
     let writing = tokio::spawn(async move { users.write_with(rules, [KEY], write).await });
@@ -316,7 +328,7 @@ async fn a_lingering_hold_keeps_out_values_of_a_lagging_replica() {
     let rules = WriteOptions::default().linger(Duration::from_secs(5));
     // The write is done, but the replica that loaders read does not have it yet.
     let users = cache(&scene.writer);
-    let written = users.write_with(rules, [KEY], || async {}).await.unwrap();
+    let written = users.write_with(rules, [KEY], no_change).await.unwrap();
     assert!(written.held);
     assert!(written.committed);
     assert_eq!(scene.source.read(&scene.reader).await, "old");
@@ -328,19 +340,22 @@ async fn a_lingering_hold_keeps_out_values_of_a_lagging_replica() {
 }
 
 #[tokio::test]
-async fn a_write_takes_1_to_64_keys_and_none_after_shutdown() {
+async fn a_write_takes_1_to_10_000_keys_and_none_after_shutdown() {
     let scene = Scene::new().await;
     let users = cache(&scene.writer);
     let keys = |count: usize| (0..count).map(|n| n.to_string());
-    for count in [0, 65] {
-        let refused = users.write(keys(count), || async {}).await.unwrap_err();
-        assert_eq!(refused, WriteError::Keys { most: 64 }, "{count}");
+    for count in [0, 10_001] {
+        let refused = users.write(keys(count), no_change).await.unwrap_err();
+        assert_eq!(refused, WriteError::Keys { most: 10_000 }, "{count}");
     }
-    assert!(users.write(keys(64), || async {}).await.unwrap().held);
+    assert!(users.write(keys(64), no_change).await.unwrap().held);
     scene.writer.shutdown().await;
     let ran = Arc::new(Mutex::new(false));
     let runs = Arc::clone(&ran);
-    let late = users.write([KEY], || async move { *runs.lock().unwrap() = true });
+    let late = users.write([KEY], || async move {
+        *runs.lock().unwrap() = true;
+        no_change().await
+    });
     assert_eq!(late.await.unwrap_err(), WriteError::ShutDown);
     assert!(!*ran.lock().unwrap());
 }
@@ -356,10 +371,11 @@ async fn shutdown_waits_for_the_last_invalidation_of_a_write() {
         started.send(()).unwrap();
         // The shutdown begins before the source has changed.
         eventually("the shutdown has begun", || async {
-            cache(&writer).remove("another").await == Err(RevokeError::ShutDown)
+            cache(&writer).remove("another").await == Err(CacheError::ShutDown)
         })
         .await;
         source.set("new");
+        no_change().await
     };
     let writing = tokio::spawn(async move { users.write([KEY], write).await });
     with_deadline("it writes", begun).await.unwrap();

@@ -46,8 +46,14 @@ async fn other_entries_stay_in_l1() {
     }
 
     for n in (0..CHANGED).step_by(2) {
-        assert!(cache.remove(n.to_string()).await.unwrap());
-        assert!(cache.invalidate_tag(&format!("group-{}", n + 1)).await.unwrap());
+        assert!(cache.remove(n.to_string()).await.unwrap().is_committed());
+        assert!(
+            cache
+                .invalidate_tag(&format!("group-{}", n + 1))
+                .await
+                .unwrap()
+                .is_committed()
+        );
     }
 
     let evicted: Vec<usize> = (0..KEYS).filter(|n| cache.try_hit(n.to_string()).is_none()).collect();
@@ -65,7 +71,7 @@ async fn a_key_takes_neither_its_namespace_nor_the_verdicts_with_it() {
         let key = key_in(namespace_slot(namespace));
         // More often than a slot remembers names.
         for _ in 0..40 {
-            assert!(cache(&mesh).remove(&key).await.unwrap());
+            assert!(cache(&mesh).remove(&key).await.unwrap().is_committed());
         }
     }
 
@@ -82,7 +88,7 @@ async fn a_load_is_cached_although_another_key_changed_meanwhile() {
 
     let (loaded, ()) = tokio::join!(users.get_or_load("alice", loader), async {
         held.started().await;
-        assert!(users.remove(neighbor).await.unwrap());
+        assert!(users.remove(neighbor).await.unwrap().is_committed());
         held.release();
     });
 

@@ -136,10 +136,13 @@ async fn with_gossip_an_overflow_evicts_only_what_was_invalidated() {
     }
 
     testbed.cluster.set_available(false);
-    assert_eq!(cache(&a.mesh).remove("changed").await, Ok(true));
-    assert_eq!(cache(&a.mesh).invalidate_tag("tag").await, Ok(true));
+    assert_eq!(cache(&a.mesh).remove("changed").await, Ok(CommitState::Committed));
+    assert_eq!(cache(&a.mesh).invalidate_tag("tag").await, Ok(CommitState::Committed));
     for number in 0..200 {
-        assert_eq!(cache(&a.mesh).remove(format!("unused-{number}")).await, Ok(true));
+        assert_eq!(
+            cache(&a.mesh).remove(format!("unused-{number}")).await,
+            Ok(CommitState::Committed)
+        );
     }
     pass(SETTLED_WITHIN).await;
     assert_eq!(a.mesh.stats().outbox, CHANNELS, "only the flushes are left");
@@ -162,7 +165,7 @@ async fn an_overflow_late_in_an_outage_leaves_no_backlog() {
     testbed.cluster.set_available(false);
     for count in [60, 10] {
         for _ in 0..count {
-            assert_eq!(cache(&a.mesh).remove("changed").await, Ok(true));
+            assert_eq!(cache(&a.mesh).remove("changed").await, Ok(CommitState::Committed));
         }
         pass(SETTLED_WITHIN).await;
     }

@@ -43,9 +43,9 @@ async fn shutdown_commits_pending_statements_and_takes_no_more() {
     assert_eq!(revoked.unwrap_err(), RevokeError::ShutDown);
     assert_eq!(a.clear().await, Err(RevokeError::ShutDown));
     assert_eq!(a.verifier().invalidate(&token).await, Err(RevokeError::ShutDown));
-    assert_eq!(cache(&a).remove("one").await, Err(RevokeError::ShutDown));
+    assert_eq!(cache(&a).remove("one").await, Err(CacheError::ShutDown));
     let inserted = cache(&a).insert("one", "1".to_owned()).await;
-    assert_eq!(inserted.unwrap_err(), CacheError::Statement(RevokeError::ShutDown));
+    assert_eq!(inserted.unwrap_err(), CacheError::ShutDown);
     assert_eq!(
         a.stats().revocations(),
         revocations,

@@ -65,7 +65,7 @@ async fn repaired(notifications: Notifications) {
         a.revoke(Subject::new(issuer.url(), user(n))).await.unwrap();
         // Three times, so that two neighbours in one channel change places.
         for _ in 0..3 {
-            assert!(cache(&a).remove(user(n)).await.unwrap());
+            assert!(cache(&a).remove(user(n)).await.unwrap().is_committed());
         }
     }
 
@@ -115,7 +115,7 @@ async fn counted_repairs(inject: impl FnOnce(&Faults)) -> u64 {
     inject(wire.faults());
     for _ in 0..10 {
         for mesh in [&a, &b] {
-            assert!(cache(mesh).remove("key").await.unwrap());
+            assert!(cache(mesh).remove("key").await.unwrap().is_committed());
         }
         pass(Duration::from_secs(2)).await;
     }
@@ -139,7 +139,7 @@ async fn each_lost_notification_counts_as_one_repair() {
 async fn share_and_invalidate(a: &AuthMesh, b: &AuthMesh) {
     load(a, "key", "old").await;
     until_cached(b, "key").await;
-    assert!(cache(a).remove("key").await.unwrap());
+    assert!(cache(a).remove("key").await.unwrap().is_committed());
     until_invalidated(b, "key").await;
 }
 
@@ -336,7 +336,7 @@ async fn a_statement_skipped_by_a_reload_is_still_confirmed() {
         with_deadline("the revocation", revoked).await.unwrap(),
         CommitState::Committed
     );
-    assert!(with_deadline("the drop", removed).await.unwrap());
+    assert!(with_deadline("the drop", removed).await.unwrap().is_committed());
     until("the flushes have ended", || a.stats().outbox == 0).await;
     // The key can be shared through L2 again.
     load(&a, "key", "new").await;

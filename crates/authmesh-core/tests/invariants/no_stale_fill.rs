@@ -32,7 +32,7 @@ impl Statement {
             Self::Tag => cache.invalidate_tag(TAG).await,
             Self::Clear => cache.clear().await,
         };
-        assert!(committed.unwrap());
+        assert!(committed.unwrap().is_committed());
     }
 }
 
@@ -230,7 +230,7 @@ async fn l2_read_is_a_miss_if_invalidated_during_the_read() {
     commits.lift();
     assert_eq!(
         with_deadline("the drop is committed", removing).await.unwrap(),
-        Ok(true)
+        Ok(authmesh_core::CommitState::Committed)
     );
     answers.lift();
     assert_eq!(with_deadline("the caller", reading).await.unwrap(), None);
@@ -271,7 +271,7 @@ async fn no_thread_cache_serves_an_invalidated_value() {
                 1 => cache.invalidate_tag(TAG).await,
                 _ => cache.clear().await,
             };
-            assert!(committed.unwrap());
+            assert!(committed.unwrap().is_committed());
             least.store(version + 1, Ordering::Release);
         }
     };

@@ -35,7 +35,10 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_invalidation() {
     let loads = b.mesh.stats().counts.cache_loads;
     assert_eq!(load(&b.mesh, KEY, "new").await, "new");
     assert_eq!(b.mesh.stats().counts.cache_loads, loads + 1);
-    assert!(invalidation.await.unwrap(), "both members have applied it");
+    assert!(
+        invalidation.await.unwrap().is_committed(),
+        "both members have applied it"
+    );
 
     a.wire.faults().clear();
     b.wire.faults().clear();
@@ -59,7 +62,7 @@ async fn soak_a_statement_outlives_its_origin_and_an_outage_of_redis() {
         .await
         .unwrap();
     assert_eq!(receipt.state, CommitState::Committed);
-    assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+    assert!(cache(&a.mesh).remove(KEY).await.unwrap().is_committed());
     // It is dead: no other node can reach it.
     testbed.isolate(&a, &[&b, &c]);
     // Longer than gossip remembers statements that have a position.
@@ -84,7 +87,7 @@ async fn members_do_not_wait_for_a_dead_origins_backlog() {
     pass(Duration::from_secs(20)).await;
     testbed.cluster.set_available(false);
     for key in 0..BACKLOG {
-        assert!(cache(&a.mesh).remove(key.to_string()).await.unwrap());
+        assert!(cache(&a.mesh).remove(key.to_string()).await.unwrap().is_committed());
     }
 
     testbed.isolate(&a, &[&b, &c]);
@@ -122,7 +125,7 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
     let writes = async || {
         for user in users {
             a.mesh.revoke(Subject::new(testbed.issuer.url(), user)).await.unwrap();
-            assert!(cache(&b.mesh).remove(user).await.unwrap());
+            assert!(cache(&b.mesh).remove(user).await.unwrap().is_committed());
         }
         assert_eq!(load(&a.mesh, KEY, "stored since").await, "stored since");
     };
@@ -142,7 +145,7 @@ async fn a_joiner_commits_nothing_that_the_log_has() {
 async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
     for empty_reads in 0..3 {
         let (testbed, [a, _b]) = Testbed::with_sites().await;
-        let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+        let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap().is_committed());
         let c = joiner_with_late_load(&testbed, write).await;
         let reads_before = c.wire.faults().calls(Op::ReadLog);
         // The IDs of this log do not follow the time, so an empty read stands for a statement that is further back.
@@ -162,7 +165,7 @@ async fn a_joiner_searches_the_log_only_as_far_back_as_it_must() {
 #[tokio::test(start_paused = true)]
 async fn a_joiner_repeats_a_failed_search() {
     let (testbed, [a, _b]) = Testbed::with_sites().await;
-    let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+    let write = async || assert!(cache(&a.mesh).remove(KEY).await.unwrap().is_committed());
     let c = joiner_with_late_load(&testbed, write).await;
     assert_eq!(unpositioned(&c), 1);
     c.wire.faults().on(Op::ReadLog).times(1).fail();
@@ -176,7 +179,7 @@ async fn a_node_that_loads_long_after_its_start_searches_the_log_before_it_commi
     let (testbed, [a, _b]) = Testbed::with_sites().await;
     let writes = async || {
         for _ in 0..20 {
-            assert!(cache(&a.mesh).remove(KEY).await.unwrap());
+            assert!(cache(&a.mesh).remove(KEY).await.unwrap().is_committed());
         }
         pass(Duration::from_secs(30)).await;
     };

@@ -158,7 +158,7 @@ async fn keys_that_another_node_fails_to_load_share_a_further_query() {
 #[tokio::test(start_paused = true)]
 async fn each_key_gets_its_stale_value_or_the_error() {
     for (failure, error) in [
-        (Query::Fails, CacheError::Load(DOWN)),
+        (Query::Fails, CacheError::Load(DOWN.into())),
         (Query::Panics, CacheError::NoAnswer),
         (Query::Hangs, CacheError::Timeout(TIMEOUT)),
     ] {
@@ -260,7 +260,10 @@ async fn overlap(namespace: Namespace, steps: Vec<(usize, u32, Step)>) {
             Step::WriteKey(id) | Step::WriteTag(id) => {
                 let key = matches!(step, Step::WriteKey(_)).then(|| id.to_string());
                 let tag = key.is_none().then(|| id.to_string());
-                let update = move || async move { service.database.set(&id.to_string(), Some(version)) };
+                let update = move || async move {
+                    service.database.set(&id.to_string(), Some(version));
+                    no_change().await
+                };
                 assert!(service.cache.write_tagged(key, tag, update).await.unwrap().committed);
             }
         }

@@ -18,11 +18,11 @@ async fn a_write_counts_a_repeated_key_once() {
     a.cache.insert("63", value("old")).await.unwrap();
     let twice = |count: u64| (0..count).flat_map(|n| [n.to_string(), n.to_string()]);
 
-    assert!(a.cache.write(twice(64), || async {}).await.unwrap().committed);
+    assert!(a.cache.write(twice(64), no_change).await.unwrap().committed);
     assert_eq!(a.get("63").await, None);
-    for count in [65, u64::MAX] {
-        let refused = a.cache.write(twice(count), || async {}).await;
-        assert_eq!(refused, Err(WriteError::Keys { most: 64 }));
+    for count in [10_001, u64::MAX] {
+        let refused = a.cache.write(twice(count), no_change).await;
+        assert_eq!(refused, Err(WriteError::Keys { most: 10_000 }));
     }
 }
 
@@ -62,10 +62,10 @@ async fn one_insert_wins_after_an_invalidation_that_gossip_has_confirmed() {
         a.wire.faults().on(Op::Commit).delay(20 * LAG);
         b.wire.faults().on(Op::Bell).delay(LAG);
         assert!(match how {
-            "key" => a.cache.remove(KEY).await.unwrap(),
-            "tag" => a.cache.invalidate_tag(TAG).await.unwrap(),
-            "namespace" => a.cache.clear().await.unwrap(),
-            _ => a.cache.write([KEY], || async {}).await.unwrap().committed,
+            "key" => a.cache.remove(KEY).await.unwrap().is_committed(),
+            "tag" => a.cache.invalidate_tag(TAG).await.unwrap().is_committed(),
+            "namespace" => a.cache.clear().await.unwrap().is_committed(),
+            _ => a.cache.write([KEY], no_change).await.unwrap().committed,
         });
 
         assert!(b.cache.insert_if_absent(KEY, value("first")).await.unwrap(), "{how}");
@@ -79,7 +79,7 @@ async fn no_insert_wins_while_an_invalidation_would_delete_its_value() {
     let (testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
     testbed.cluster.set_accepts_commits(false);
     let (removed, took) = timed(a.cache.remove(KEY)).await;
-    assert!(removed.unwrap());
+    assert!(removed.unwrap().is_committed());
     assert!(took < COMMIT_WAIT / 4, "{took:?}");
 
     for peer in [a, b] {
@@ -98,7 +98,7 @@ async fn with_gossip_a_hanging_redis_delays_no_sign_out_and_only_the_first_cache
 
     pass(3 * SECOND).await;
     let (removed, took) = timed(a.cache.remove(KEY)).await;
-    assert!(removed.unwrap());
+    assert!(removed.unwrap().is_committed());
     assert!(took < COMMIT_WAIT / 4, "{took:?}");
     assert_eq!(timed(a.get(KEY)).await, (None, Duration::ZERO));
 }
@@ -131,8 +131,8 @@ async fn a_lookup_gives_up_catching_up_after_250_ms() {
 #[tokio::test(start_paused = true)]
 async fn without_gossip_only_sign_outs_wait_for_commits_that_have_failed_for_a_lease() {
     let (testbed, [a, _b]) = pair(Transport::Redis).await;
-    let remove = async || a.cache.remove(KEY).await.unwrap();
-    let write = async || a.cache.write([KEY], || async {}).await.unwrap().committed;
+    let remove = async || a.cache.remove(KEY).await.unwrap().is_committed();
+    let write = async || a.cache.write([KEY], no_change).await.unwrap().committed;
     let sign_out = || a.mesh.revoke(Subject::new(testbed.issuer.url(), "alice"));
     testbed.cluster.set_available(false);
     assert_eq!(timed(remove()).await, (false, COMMIT_WAIT));

@@ -13,7 +13,7 @@ const LONG_HISTORY: usize = 2 * HISTORY_ENTRIES + 1;
 const SCOPES: [Option<&str>; 2] = [None, Some(TAG)];
 
 impl Reader {
-    async fn claim(&self) -> Result<bool, CacheError<()>> {
+    async fn claim(&self) -> Result<bool, CacheError> {
         self.cache.insert_if_absent(KEY, value("claimed")).await
     }
 
@@ -22,7 +22,7 @@ impl Reader {
             Some(tag) => self.cache.invalidate_tag(tag).await,
             None => self.cache.clear().await,
         };
-        assert!(is_committed.unwrap());
+        assert!(is_committed.unwrap().is_committed());
     }
 }
 
@@ -77,14 +77,15 @@ async fn a_new_node_finds_a_later_invalidation_in_the_history() {
 #[tokio::test(start_paused = true)]
 async fn an_undecided_key_is_free_after_remove() {
     let (_setup, node) = won_long_ago(None, LONG_HISTORY).await;
-    assert!(node.cache.remove(KEY).await.unwrap());
+    assert!(node.cache.remove(KEY).await.unwrap().is_committed());
     assert_eq!(node.claim().await, Ok(true));
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_undecided_key_is_free_once_its_value_is_stale() {
     let (_setup, node) = won_long_ago(None, LONG_HISTORY).await;
-    pass(LIFETIME).await;
+    // The record does not show when exactly its value expires.
+    pass(LIFETIME + 2 * SECOND).await;
     assert_eq!(node.claim().await, Ok(true));
 }
 
@@ -92,7 +93,7 @@ async fn an_undecided_key_is_free_once_its_value_is_stale() {
 async fn a_key_that_a_lagging_node_wins_after_a_clear_stays_won() {
     let (_testbed, [a, b]) = pair_with(Transport::Redis, |builder| builder.log_reader(rare_polling())).await;
     b.wire.faults().on(Op::Bell).delay(SECOND);
-    assert!(a.cache.clear().await.unwrap());
+    assert!(a.cache.clear().await.unwrap().is_committed());
 
     assert_eq!(b.cache.insert_if_absent(KEY, value("first")).await, Ok(true));
     assert_eq!(a.cache.insert_if_absent(KEY, value("second")).await, Ok(false));
@@ -109,7 +110,7 @@ async fn a_node_that_cannot_validate_a_value_loses_only_if_it_knows_no_invalidat
         for step in order {
             assert!(match *step {
                 "claim" => a.cache.insert_if_absent(KEY, value("first")).await.unwrap(),
-                _ => a.cache.clear().await.unwrap(),
+                _ => a.cache.clear().await.unwrap().is_committed(),
             });
         }
         pass(MS).await;

@@ -51,7 +51,7 @@ async fn each_kind_of_write_counts_once() {
     assert_eq!(writes(), 4);
     cache.clear().await.unwrap();
     assert_eq!(writes(), 5);
-    assert!(cache.write([KEY, "new"], || async {}).await.unwrap().committed);
+    assert!(cache.write([KEY, "new"], no_change).await.unwrap().committed);
     assert_eq!(writes(), 6);
 }
 

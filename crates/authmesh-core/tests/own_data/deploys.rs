@@ -10,7 +10,7 @@ use crate::support::Wire;
 /// Invalidates the tag, and returns an unrelated key whose invalidations go to the same log.
 async fn invalidate_tag(cache: &Cache<String>, wire: &Wire) -> String {
     wire.faults().record();
-    assert!(cache.invalidate_tag(TAG).await.unwrap());
+    assert!(cache.invalidate_tag(TAG).await.unwrap().is_committed());
     let channel = wire.faults().recorded().into_iter().rev().find_map(|call| match call {
         Call::Commit(commit) => Some(commit.channel),
         _ => None,

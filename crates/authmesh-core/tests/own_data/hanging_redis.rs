@@ -40,9 +40,12 @@ pub(super) fn key_on_healthy_shard() -> String {
 /// How long a write waits before it changes the source, and whether it has held its key.
 async fn write(peer: &Peer, key: &str) -> (Duration, bool) {
     let began = Instant::now();
-    let written = peer.cache.write([key], move || async move { began.elapsed() }).await;
+    let written = peer
+        .cache
+        .write([key], move || async move { Ok::<_, ()>(began.elapsed()) })
+        .await;
     let written = written.unwrap();
-    (*written.result(), written.held)
+    (written.result().unwrap(), written.held)
 }
 
 #[tokio::test(start_paused = true)]

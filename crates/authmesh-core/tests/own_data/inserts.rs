@@ -61,21 +61,21 @@ async fn a_late_commit_fails_the_insert_with_or_without_an_old_value() {
 async fn the_late_log_entry_of_an_earlier_write_fails_the_insert_quickly() {
     let (_testbed, [a, b]) = pair(Transport::RedisAndGossip).await;
     b.wire.faults().on(Op::Commit).hang();
-    assert!(b.cache.remove(KEY).await.unwrap());
+    assert!(b.cache.remove(KEY).await.unwrap().is_committed());
 
     let outcome = tokio::time::timeout(SECOND, a.put(KEY, "new")).await;
     assert_eq!(outcome, Ok(InsertOutcome::Failed));
 }
 
 #[tokio::test(start_paused = true)]
-async fn losing_to_a_hold_is_no_failure() {
+async fn a_held_key_takes_no_value() {
     let (_testbed, [a, b]) = pair(Transport::Redis).await;
     let hold = b
         .cache
-        .write_with(WriteOptions::default().linger(SECOND), [KEY], || async {});
+        .write_with(WriteOptions::default().linger(SECOND), [KEY], no_change);
     assert!(hold.await.unwrap().held);
 
-    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Superseded);
+    assert_eq!(a.put(KEY, "new").await, InsertOutcome::Held);
     assert_eq!(a.get(KEY).await, None);
 }
 

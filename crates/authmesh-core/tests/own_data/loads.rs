@@ -66,7 +66,7 @@ async fn a_caller_that_adds_a_load_gets_no_value_from_before_an_invalidation() {
     let first = node.spawn_read();
     pass(11 * SECOND).await;
 
-    assert!(node.cache.invalidate_tag(TAG).await.unwrap());
+    assert!(node.cache.invalidate_tag(TAG).await.unwrap().is_committed());
     setup.respond(5 * SECOND, Ok(value("new")));
     node.expect("new", 5 * SECOND).await;
     assert_eq!(first.await.unwrap(), "old");

@@ -5,6 +5,9 @@ mod calls;
 mod claims;
 mod counters;
 mod deploys;
+mod ergonomics;
+mod failed_changes;
+mod floods;
 mod hanging_redis;
 mod inserts;
 mod loads;
@@ -26,7 +29,7 @@ use authmesh_core::{AuthMesh, Cache, CacheError, CacheRead, CacheValue, Namespac
 use authmesh_testkit::Faulty;
 use tokio::time::Instant;
 
-use crate::support::{SPACE, TestIssuer, builder_with, faulty_wire, pass, paused_cluster};
+use crate::support::{SPACE, TestIssuer, builder_with, faulty_wire, no_change, pass, paused_cluster};
 
 const KEY: &str = "alice";
 const TAG: &str = "acme";
@@ -142,7 +145,7 @@ impl Reader {
         match self.read().await {
             Ok(read) if read.is_stale => format!("stale {}", read.value),
             Ok(read) => read.value.to_string(),
-            Err(CacheError::Load(error)) => error.to_owned(),
+            Err(CacheError::Load(error)) => error.to_string(),
             Err(error) => format!("{error:?}"),
         }
     }

@@ -1,18 +1,29 @@
 //! When a node has time for more writes.
 
-use authmesh_core::internal::await_spare_time;
+use authmesh_core::internal::{await_turn, try_take_turn};
 use authmesh_testkit::Op;
 
 use super::pair::{Transport, pair};
 use super::*;
 
+/// Waits until the node reclaims its turns. Returns how long that took.
+async fn await_spare_time(mesh: &AuthMesh) -> Duration {
+    let _turns = Vec::from_iter(std::iter::from_fn(|| try_take_turn(mesh)));
+    timed(await_turn(mesh)).await.1
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_pause_follows_the_queue_of_redis_and_hardly_its_distance() {
     let (_testbed, [a, _b]) = pair(Transport::Redis).await;
-    let pause = async || timed(await_spare_time(&a.mesh)).await.1;
+    let pause = async || {
+        let pause = await_spare_time(&a.mesh).await;
+        // The next round finds that no write waits.
+        pass(pause).await;
+        pause
+    };
     let pause_after = async |round_trip: u32| {
         let delay = a.wire.faults().on(Op::Commit).delay(round_trip * MS);
-        assert!(a.cache.remove(KEY).await.unwrap());
+        assert!(a.cache.remove(KEY).await.unwrap().is_committed());
         delay.lift();
         pause().await
     };
@@ -21,7 +32,7 @@ async fn the_pause_follows_the_queue_of_redis_and_hardly_its_distance() {
     }
 
     for key in 0..400 {
-        assert!(a.cache.remove(key.to_string()).await.unwrap());
+        assert!(a.cache.remove(key.to_string()).await.unwrap().is_committed());
     }
     for (round_trip, expected) in [(80, 10), (0, 1), (400, 25)] {
         assert_eq!(pause_after(round_trip).await, expected * MS, "loaded, {round_trip} ms");
@@ -42,7 +53,7 @@ async fn a_node_has_no_spare_time_while_events_wait() {
     let applied_before = applied();
     let backlog = b.wire.faults().on(Op::Bell).hang();
     for key in 0..WRITES {
-        assert!(a.cache.remove(key.to_string()).await.unwrap());
+        assert!(a.cache.remove(key.to_string()).await.unwrap().is_committed());
     }
 
     // The notifications arrive just as the pause ends.

@@ -87,7 +87,7 @@ pub(super) async fn fill_log(cache: &Cache<String>, channel: ChannelId, entries:
             calls.join_next().await.unwrap().unwrap();
         }
         let (cache, key) = (cache.clone(), key.clone());
-        calls.spawn(async move { assert!(cache.remove(key).await.unwrap()) });
+        calls.spawn(async move { assert!(cache.remove(key).await.unwrap().is_committed()) });
     }
     calls.join_all().await;
 }

@@ -39,8 +39,8 @@ async fn loaders_and_writes_keep_the_span_of_their_caller() {
             .await;
         assert_eq!(page.remove(0).unwrap().as_deref(), Some("request"));
 
-        let written = cache.write([KEY], || async { span_name() }).await;
-        assert_eq!(written.unwrap().into_result(), "request");
+        let written = cache.write([KEY], || async { Ok::<_, ()>(span_name()) }).await;
+        assert_eq!(written.unwrap().into_result().unwrap(), "request");
     };
     request.instrument(tracing::info_span!("request")).await;
 }

@@ -95,10 +95,10 @@ async fn a_value_that_is_invalidated_during_the_wait_is_neither_served_nor_refre
         pass(100 * MS).await;
 
         assert!(match how {
-            "key" => b.cache.remove(KEY).await.unwrap(),
-            "tag" => b.cache.invalidate_tag(TAG).await.unwrap(),
-            "namespace" => b.cache.clear().await.unwrap(),
-            _ => b.cache.write([KEY], || async {}).await.unwrap().committed,
+            "key" => b.cache.remove(KEY).await.unwrap().is_committed(),
+            "tag" => b.cache.invalidate_tag(TAG).await.unwrap().is_committed(),
+            "namespace" => b.cache.clear().await.unwrap().is_committed(),
+            _ => b.cache.write([KEY], no_change).await.unwrap().committed,
         });
         assert_eq!(early.await.unwrap(), "overtaken", "{how}");
 
@@ -142,6 +142,8 @@ async fn a_stale_value_is_absent_to_all_other_calls() {
     let failing = || async { Err::<String, _>(DOWN) };
     assert_eq!(*a.cache.get_or_load(KEY, failing).await.unwrap(), "old");
 
+    // The record does not show when exactly its value has expired.
+    pass(2 * SECOND).await;
     assert!(a.cache.insert_if_absent(KEY, value("new")).await.unwrap());
     assert_eq!(a.text().await, "new");
 }

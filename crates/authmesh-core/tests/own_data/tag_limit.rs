@@ -9,7 +9,13 @@ const LIMIT: usize = 10;
 
 async fn invalidate_tags(cache: &Cache<String>, numbers: std::ops::Range<usize>) {
     for n in numbers {
-        assert!(cache.invalidate_tag(&format!("order-{n}")).await.unwrap());
+        assert!(
+            cache
+                .invalidate_tag(&format!("order-{n}"))
+                .await
+                .unwrap()
+                .is_committed()
+        );
     }
 }
 
@@ -50,6 +56,6 @@ async fn tags_leave_all_the_room_to_sign_outs_and_a_clear_always_fits() {
         assert_eq!(sign_out(n).await.unwrap().state, CommitState::Committed);
     }
     sign_out(LIMIT).await.unwrap_err();
-    assert!(a.cache.clear().await.unwrap());
+    assert!(a.cache.clear().await.unwrap().is_committed());
     assert!(a.mesh.clear().await.unwrap());
 }

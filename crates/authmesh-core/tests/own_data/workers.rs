@@ -59,7 +59,7 @@ impl Worker {
 async fn abort_write(writer: &Reader, keys: &'static [&str], tags: &'static [&str]) {
     let cache = writer.cache.clone();
     let write = async move |query: Query| {
-        let _ = cache.write_tagged(keys, tags, || query.run::<()>()).await;
+        let _ = cache.write_tagged(keys, tags, || query.run::<Result<(), ()>>()).await;
     };
     Worker::run(write).await.end().await;
 }

@@ -1,5 +1,6 @@
 //! A token that the provider has reported as inactive stays rejected, until the provider says otherwise.
 
+use authmesh_core::ports::CounterAccess;
 use std::time::Duration;
 
 use authmesh_core::ports::Store as _;
@@ -193,7 +194,10 @@ async fn an_inactive_record_that_redis_has_lost_is_no_reactivation() {
     assert_eq!(timed(&always, &token).await.0, "inactive");
     setup.provider.set(Condition::Down);
     for namespace in NAMESPACES {
-        let deleted = setup.cluster.counter(counter_name(namespace, &token), true).await;
+        let deleted = setup
+            .cluster
+            .counter(counter_name(namespace, &token).into(), CounterAccess::Take)
+            .await;
         assert!(deleted.unwrap().is_some());
         pass(LIFETIME).await;
         assert_eq!(outcome(&mesh, &token).await, "inactive", "without {namespace}");
@@ -209,12 +213,15 @@ async fn an_inactive_record_needs_no_second_counter() {
     let name = counter_name(NAMESPACES[0], &token);
     let always = mesh.verifier().max_age(Duration::ZERO);
     for _ in 0..2 {
-        setup.cluster.increment(name, 7, 3600 * SECOND).await.unwrap();
+        setup.cluster.increment(name.into(), 7, 3600 * SECOND).await.unwrap();
         setup.provider.set(Condition::Down);
         assert_eq!(timed(&always, &token).await.0, "inactive");
         setup.provider.set(Condition::UP);
         assert_eq!(timed(&always, &token).await.0, "verified");
-        assert_eq!(setup.cluster.counter(name, false).await.unwrap(), None);
+        assert_eq!(
+            setup.cluster.counter(name.into(), CounterAccess::Read).await.unwrap(),
+            None
+        );
     }
 }
 
@@ -293,7 +300,15 @@ async fn the_counters_in_redis_expire_after_the_token() {
     ] {
         pass(time).await;
         for name in names {
-            assert_eq!(setup.cluster.counter(name, false).await.unwrap().is_some(), exists);
+            assert_eq!(
+                setup
+                    .cluster
+                    .counter(name.into(), CounterAccess::Read)
+                    .await
+                    .unwrap()
+                    .is_some(),
+                exists
+            );
         }
     }
 }

@@ -356,3 +356,8 @@ pub(crate) async fn clock_effects(mesh: &AuthMesh, issuer: &TestIssuer) -> Vec<a
         .map(|effect| effect.status)
         .collect()
 }
+
+/// A change for `Cache::write` that succeeds at once.
+pub(crate) async fn no_change() -> Result<(), std::convert::Infallible> {
+    Ok(())
+}

@@ -326,7 +326,7 @@ async fn writes_of_other_data_do_not_end_stale_serve() {
     pass(LIFETIME + 10 * SECOND).await;
 
     for n in 0..300 {
-        assert!(cache(&mesh).remove(n.to_string()).await.unwrap());
+        assert!(cache(&mesh).remove(n.to_string()).await.unwrap().is_committed());
     }
 
     for token in &tokens {

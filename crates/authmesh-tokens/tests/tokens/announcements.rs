@@ -39,7 +39,7 @@ async fn an_announcement_that_no_node_can_validate_is_replaced() {
     let _tokens = table.tokens(&mesh[0]).await.unwrap();
     let namespace = Namespace::new(NAMESPACE).lifetime(Duration::from_secs(86_400));
     let locks = mesh[0].own_cache::<()>(namespace).unwrap();
-    assert!(locks.clear().await.unwrap());
+    assert!(locks.clear().await.unwrap().is_committed());
     tokio::time::sleep(ANNOUNCE_INTERVAL).await;
 
     let namer = Namer::new(&key_ring(), "authmesh");
@@ -49,7 +49,7 @@ async fn an_announcement_that_no_node_can_validate_is_replaced() {
         .find(|key| namer.entry(NAMESPACE, key).slot().channel == channel)
         .unwrap();
     for _ in 0..LONG_HISTORY {
-        assert!(locks.remove(neighbor).await.unwrap());
+        assert!(locks.remove(neighbor).await.unwrap().is_committed());
     }
     let find_table = || {
         Elsewhere::of(

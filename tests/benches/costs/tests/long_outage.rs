@@ -161,7 +161,10 @@ impl Site {
 }
 
 async fn write(cache: Cache<usize>, number: usize) {
-    let outcome = cache.write([format!("row-{number}")], || async {}).await.unwrap();
+    let outcome = cache
+        .write([format!("row-{number}")], || async { Ok::<_, ()>(()) })
+        .await
+        .unwrap();
     assert!(outcome.committed, "write {number}");
     if number.is_multiple_of(WRITES_PER_TAG) {
         let tag = format!("list-{}", number / WRITES_PER_TAG % TAGS);

@@ -86,7 +86,13 @@ impl Site {
 
         // A value ends by a write, by its tag, or by its lifetime.
         match visit % 3 {
-            0 => assert!(cache.write([&key], || async {}).await.unwrap().committed),
+            0 => assert!(
+                cache
+                    .write([&key], || async { Ok::<_, ()>(()) })
+                    .await
+                    .unwrap()
+                    .committed
+            ),
             1 => assert_eq!(cache.invalidate_tag(&tag).await, Ok(true)),
             _ => {}
         }

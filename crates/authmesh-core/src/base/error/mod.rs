@@ -1,5 +1,7 @@
 //! Errors, one type per operation.
 
+use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 mod proof;
@@ -336,13 +338,13 @@ fn batch_prefix(at: &Option<usize>) -> String {
     at.map_or_else(String::new, |at| format!("revocation {} of the batch: ", at + 1))
 }
 
-/// Why a cache operation failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+/// Why a cache operation failed. `E` is the error of its loader, if it has one.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum CacheError<E> {
-    /// The loader failed. All waiting callers get this error. Nothing was cached.
+pub enum CacheError<E = Infallible> {
+    /// The loader failed. All waiting callers share this error. Nothing was cached.
     #[error("the loader failed: {0}")]
-    Load(E),
+    Load(Arc<E>),
     /// The load has no result: the loader panicked, the runtime is shutting down, or the load of another caller failed
     /// with another type of error. Nothing was cached.
     #[error("the load was aborted without a result")]
@@ -353,9 +355,9 @@ pub enum CacheError<E> {
     /// Redis failed. Only counters and insert-if-absent return this error.
     #[error("the shared store failed: {0}")]
     Store(#[from] PortError),
-    /// The invalidation was rejected: too many statements are uncommitted, or the node is shutting down.
-    #[error("the cached values were not invalidated: {0}")]
-    Statement(RevokeError),
+    /// The node is shutting down. Nothing has changed.
+    #[error("the node is shutting down")]
+    ShutDown,
     /// The loader was dropped after this [`load_timeout`](crate::Namespace::load_timeout). Nothing was cached.
     #[error("the loader did not finish within {0:?}")]
     Timeout(Duration),
@@ -363,6 +365,21 @@ pub enum CacheError<E> {
     /// older than an invalidation of its tags or its namespace. Nothing was stored.
     #[error("the key has a value that may or may not have been invalidated; remove the key or wait until it expires")]
     Undecided,
+}
+
+// Unlike the derived one, it does not require `E: Clone`.
+impl<E> Clone for CacheError<E> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Load(error) => Self::Load(Arc::clone(error)),
+            Self::NoAnswer => Self::NoAnswer,
+            Self::Encode(problem) => Self::Encode(problem.clone()),
+            Self::Store(error) => Self::Store(error.clone()),
+            Self::ShutDown => Self::ShutDown,
+            Self::Timeout(timeout) => Self::Timeout(*timeout),
+            Self::Undecided => Self::Undecided,
+        }
+    }
 }
 
 /// Why [`Cache::write`](crate::Cache::write) has no result. That call changes the database behind cached values.
@@ -382,7 +399,7 @@ pub enum WriteError {
     /// invalidated, and are not cached for the duration [`WriteOptions::hold`](crate::WriteOptions::hold).
     #[error("the node shut down before the write ended")]
     StillRunning,
-    /// The write panicked, or the runtime is shutting down. It may have taken effect; its keys were invalidated.
+    /// The write panicked, or the runtime is shutting down. It may still take effect, so it counts as a failed change.
     #[error("the write was aborted without a result")]
     NoAnswer,
     /// The call named too many tags. The write has not run.

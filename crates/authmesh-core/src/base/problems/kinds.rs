@@ -176,6 +176,15 @@ problem_kinds! {
             eviction resets counters and lets `insert_if_absent` succeed again.",
         recovery: "Redis has rejected no recent write for lack of memory",
     }
+    REDIS_EVICTING {
+        name: "redis_evicting",
+        severity: Warning,
+        expiry_seconds: 30,
+        log: (WARN, "authmesh::reports::redis"),
+        summary: "Redis evicts values as soon as they are stored, so nodes share nothing, and locks and counters end early",
+        remedy: "Raise `maxmemory`, lower `redis.log_entries`, or give authmesh a Redis of its own.",
+        recovery: "Redis keeps values again",
+    }
     GOSSIP_UNREACHABLE {
         name: "gossip_unreachable",
         severity: Warning,

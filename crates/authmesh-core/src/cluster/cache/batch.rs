@@ -32,8 +32,8 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<Option<T>> {
     ///
     /// ```
     /// # use authmesh_core as authmesh;
-    /// # async fn select(ids: Vec<&'static str>) -> Result<Vec<(&'static str, String)>, ()> { Ok(Vec::new()) }
-    /// # async fn doc(names: authmesh::Cache<Option<String>>) -> Result<(), authmesh::CacheError<()>> {
+    /// # async fn select(ids: Vec<&'static str>) -> std::io::Result<Vec<(&'static str, String)>> { Ok(Vec::new()) }
+    /// # async fn doc(names: authmesh::Cache<Option<String>>) -> Result<(), Box<dyn std::error::Error>> {
     /// for name in names.get_or_load_many(["alice", "bob"], select).await {
     ///     println!("{:?}", name?);
     /// }
@@ -53,7 +53,7 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<Option<T>> {
         F: Future<Output = Result<I, E>> + Send,
         I: IntoIterator<Item = (K, R)>,
         R: Into<CacheValue<T>>,
-        E: Clone + Send + Sync + 'static,
+        E: Send + Sync + 'static,
     {
         let mut results = Vec::new();
         let mut missing = Vec::new();

@@ -20,7 +20,7 @@ use crate::cluster::node::Node;
 /// Keys that have waited for the same batch of another caller become ready at about the same time.
 const LATE_KEY_WINDOW: Duration = Duration::from_millis(10);
 
-type KeyResult<T, E> = Result<CacheValue<Option<T>>, E>;
+type KeyResult<T, E> = Result<CacheValue<Option<T>>, Arc<E>>;
 /// The first call waits until every clone of this is dropped.
 type Undecided = mpsc::Sender<Infallible>;
 
@@ -35,7 +35,7 @@ pub(super) struct Collector<K, T, E> {
     undecided: Undecided,
 }
 
-impl<K: AsRef<[u8]> + Send + 'static, T: Send + 'static, E: Clone + Send + 'static> Collector<K, T, E> {
+impl<K: AsRef<[u8]> + Send + 'static, T: Send + 'static, E: Send + Sync + 'static> Collector<K, T, E> {
     /// Starts a task of the node, which ends with the last of its loaders.
     pub(super) fn start<L, F, I, R>(node: &Arc<Node>, load: Arc<L>) -> Self
     where
@@ -84,7 +84,6 @@ impl<K: AsRef<[u8]> + Send + 'static, T: Send + 'static, E: Clone + Send + 'stat
 async fn call_loader<K, T, E, F, I, R>(load: impl Fn(Vec<K>) -> F, ready_keys: Vec<ReadyKey<K, T, E>>)
 where
     K: AsRef<[u8]>,
-    E: Clone,
     F: Future<Output = Result<I, E>>,
     I: IntoIterator<Item = (K, R)>,
     R: Into<CacheValue<T>>,
@@ -122,8 +121,9 @@ where
             }
         }
         Err(error) => {
+            let error = Arc::new(error);
             for fill in fills.into_values() {
-                let _ = fill.send(Err(error.clone()));
+                let _ = fill.send(Err(Arc::clone(&error)));
             }
         }
     }
@@ -136,7 +136,7 @@ pub(super) struct KeyLoader<K, T, E> {
     result: Option<oneshot::Receiver<KeyResult<T, E>>>,
 }
 
-impl<K: Send + 'static, T: Send + 'static, E: Send + 'static> Loader<Option<T>, E> for KeyLoader<K, T, E> {
+impl<K: Send + 'static, T: Send + 'static, E: Send + Sync + 'static> Loader<Option<T>, E> for KeyLoader<K, T, E> {
     type Permit = ();
 
     fn on_wait(&mut self) {

@@ -12,13 +12,13 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::flight::{FlightHandle, Progress};
-use super::l2::L2Lookup;
 use super::loader::passes_filter;
+use super::records::L2Lookup;
 use super::{Cache, CacheState, CacheValue, Entry, FillCapture, Loader, PreparedValue, ValueFilter};
 use crate::base::error::CacheError;
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
-    pub(super) async fn fill<T: Loader<V, E>, E: Send>(
+    pub(super) async fn fill<T: Loader<V, E>, E: Send + Sync>(
         &self,
         name: EntryName,
         config: FillConfig,
@@ -99,7 +99,7 @@ impl FillRun<'_> {
                 }
                 Action::WaitForLock(holder) => {
                     loader.on_wait();
-                    let lock_end = self.shared.node.ports.store.gone(lock_name, holder);
+                    let lock_end = self.shared.node.l2.await_lock_end(lock_name, holder);
                     let _ = tokio::time::timeout(self.time_to_next_tick(), lock_end).await;
                     self.handle(Input::LockEnded);
                 }
@@ -142,7 +142,7 @@ impl FillRun<'_> {
             self.handle(Input::SourceUnavailable);
             self.await_fallback::<V>().await;
         }
-        permit.map_err(CacheError::Load)
+        permit.map_err(|error| CacheError::Load(Arc::new(error)))
     }
 
     fn handle(&mut self, input: Input) {
@@ -181,16 +181,15 @@ impl FillRun<'_> {
                     is_served: false,
                 }
             }
-            L2Lookup::Void(bytes) => fill::L2Lookup::Outdated(bytes),
-            L2Lookup::Nothing => fill::L2Lookup::Miss,
+            L2Lookup::Void(bytes) | L2Lookup::Ending(_, bytes) => fill::L2Lookup::Outdated(bytes),
+            L2Lookup::Nothing | L2Lookup::Unavailable => fill::L2Lookup::Miss,
             L2Lookup::Unknown => fill::L2Lookup::Unknown,
             L2Lookup::OnHold => fill::L2Lookup::OnHold,
         };
 
-        let applied = self.captured.applied[self.name.slot().channel.index()];
         self.handle(Input::L2Read {
             lookup,
-            captured: applied.map(|(epoch, _)| epoch),
+            captured: self.captured.epoch_of(&self.name),
             coherent: shared.node.coherence().is_coherent(),
         });
         hit
@@ -234,7 +233,7 @@ impl FillRun<'_> {
                 false
             }
             L2Lookup::Valid(..) | L2Lookup::Unknown => true,
-            L2Lookup::Void(_) | L2Lookup::Unproven(_) | L2Lookup::Nothing | L2Lookup::OnHold => false,
+            _ => false,
         };
         self.handle(Input::FallbackRead { is_unknown });
     }
@@ -272,6 +271,7 @@ impl FillRun<'_> {
                     let lock_name = self.machine.lock_name(self.name);
                     self.shared
                         .node
+                        .l2
                         .renew_lock(lock_name, self.machine.nonce(), FillConfig::DEFAULT.lock_ttl)
                         .await;
                 }
@@ -312,13 +312,7 @@ impl FillRun<'_> {
             let nonce = self.machine.nonce();
             shared.node.tasks.spawn(async move {
                 let record = writer.seal_loaded(&name, place, &captured, &value);
-                let ttl = value.lifespan.usable_for;
-                match old_record {
-                    Some(old_record) => writer.replace(name, nonce, old_record, record, ttl).await,
-                    None => {
-                        writer.store(name, nonce, record, ttl).await;
-                    }
-                }
+                writer.store_loaded(name, nonce, old_record, record).await;
             });
         }
         Ok(entry)
@@ -336,6 +330,6 @@ impl FillRun<'_> {
         self.shared
             .node
             .tasks
-            .spawn(async move { node.release_lock(lock_name, nonce).await });
+            .spawn(async move { node.l2.release_lock(lock_name, nonce).await });
     }
 }

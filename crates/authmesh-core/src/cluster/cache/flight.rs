@@ -78,7 +78,7 @@ impl Waiter {
         matches!(*self.progress.borrow(), Progress::Abandoned)
     }
 
-    pub(super) async fn result<E: Clone + 'static>(&mut self) -> Result<Arc<Entry>, CacheError<E>> {
+    pub(super) async fn result<E: 'static>(&mut self) -> Result<Arc<Entry>, CacheError<E>> {
         let end = self.progress.wait_for(Progress::has_ended).await;
         match end.map_or(Progress::Aborted, |end| end.clone()) {
             Progress::Loaded(entry) => Ok(entry),
@@ -175,7 +175,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     /// Joins the flight of a key, or starts one. Returns the loader if it was not needed.
-    pub(super) fn join_or_start<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+    pub(super) fn join_or_start<T: Loader<V, E>, E: Send + Sync + 'static>(
         &self,
         name: EntryName,
         mut loader: T,

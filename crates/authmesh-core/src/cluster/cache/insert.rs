@@ -1,32 +1,39 @@
-//! Replaces a key's value on every node, and finds out whether the other nodes have got the new one.
+//! Executes the actions of the [`Insert`] state machine, which replaces a key's value on every node.
 
-use std::time::Duration;
-
-use authmesh_proto::fill::FillConfig;
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce};
-use authmesh_proto::statement::StatementBody;
+use authmesh_proto::commit::InvalidationTarget;
+use authmesh_proto::ident::{EntryName, Nonce};
+use authmesh_proto::time::Moment;
+use authmesh_proto::write::insert::{Action, Input, Insert, InsertConfig, InsertOutcome, L2Use};
+use authmesh_proto::write::{Delivery, LockReply};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use super::invalidate::Invalidated;
 use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
-use crate::base::error::{CacheError, RevokeError};
-use crate::cluster::node::{COMMIT_WAIT, CatchUp, any_name_in};
-use crate::ports::{BoxFuture, LeaseOutcome, PortError};
+use crate::base::error::CacheError;
+use crate::cluster::l2::RedisState;
+use crate::cluster::node::{COMMIT_WAIT, CatchUp};
+use crate::ports::BoxFuture;
 
-const LOCK_TTL: Duration = FillConfig::DEFAULT.lock_ttl;
-
-/// What became of an inserted value. The old value is invalidated in every case.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum InsertOutcome {
-    /// The value is stored for all nodes that share this node's L2.
-    Stored,
-    /// A concurrent write has replaced the value, or holds its key.
-    Superseded,
-    /// Only this node has the value, because Redis is known to be down, fails for a tag, or takes no such value.
-    Local,
-    /// The other nodes may lack the value, although Redis is not known to be down. Another try may succeed.
-    Failed,
+impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
+    /// Replaces the value under a key on every node: invalidates the old one, then shares the new one. The new value is
+    /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
+    /// [too many tags](CacheValue::tag).
+    ///
+    /// If Redis fails or is slow, the new value may be missing. Once Redis is known to be down, only this node has it.
+    /// Neither is an error, and both count as [`unshared`](crate::NamespaceStats::unshared).
+    ///
+    /// A value from your own query can overwrite a newer change. Query inside [`Cache::get_or_load`] instead.
+    ///
+    /// Cancel safety: the old value is invalidated as by [`Cache::remove`], and the new one may not be kept.
+    ///
+    /// # Errors
+    /// When the value cannot be encoded, or the node is shutting down. Nothing has changed then.
+    pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError> {
+        insert_with_outcome(self, key.as_ref(), value.into()).await.map(drop)
+    }
 }
 
 /// Like [`Cache::insert`], and also says what became of the value.
@@ -37,153 +44,104 @@ pub async fn insert_with_outcome<V: Serialize + Send + Sync + 'static>(
     cache: &Cache<V>,
     key: &[u8],
     value: CacheValue<V>,
-) -> Result<InsertOutcome, CacheError<()>> {
+) -> Result<InsertOutcome, CacheError> {
     let shared = &cache.shared;
     let value = shared.prepare(value).map_err(CacheError::Encode)?;
-    shared.count_write();
-    let outcome = shared.insert(shared.name(key), &value).await;
-    outcome.map_err(CacheError::Statement)
-}
-
-/// What an insert has achieved in L2.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum L2Write {
-    Stored,
-    /// L2 has another value, or another writer has the lock or has removed ours.
-    Taken,
-    /// The key's source is being written, so this value may be outdated.
-    OnHold,
-    Failed,
-}
-
-impl FillCapture {
-    fn epoch_of(&self, name: &EntryName) -> Option<Epoch> {
-        self.applied[name.slot().channel.index()].map(|(epoch, _)| epoch)
-    }
+    let name = shared.name(key);
+    let invalidation = cache.invalidate(vec![InvalidationTarget::Entry(name)])?;
+    Ok(shared.insert(name, &value, invalidation).await)
 }
 
 impl CacheState {
-    async fn insert(&self, name: EntryName, value: &PreparedValue) -> Result<InsertOutcome, RevokeError> {
-        let node = &self.node;
-        let deadline = Instant::now() + COMMIT_WAIT;
-        let is_in_log = self.invalidate_through_log(name, deadline).await?;
-        // Another node's earlier invalidation must not delete the new value either.
-        let mut catch_up = CatchUp::begin(node).with_search_deadline(deadline);
-        let lagging_channel = catch_up.find_lagging_channel(&name, &value.tags).await;
-
-        let captured = self.capture();
-        let written = self.write_to_l2(name, &captured, value, is_in_log).await;
-        // Before the invalidation is in the log, L2 may still have the old value or the lock of its load.
-        if written == L2Write::OnHold || (written == L2Write::Taken && is_in_log) {
-            return Ok(InsertOutcome::Superseded);
-        }
-        self.keep_in_l1(&name, captured.version, value);
-
-        let is_stored = written == L2Write::Stored && is_in_log;
-        if !node.ports.has_log || (is_stored && lagging_channel.is_none()) {
-            return Ok(InsertOutcome::Stored);
-        }
-        if !self.namespace.l2 || (is_in_log && !value.fits_l2()) {
-            return Ok(InsertOutcome::Local);
-        }
-
-        self.counters.unshared.add();
-        let is_outage = match lagging_channel {
-            // The key's shard has done its part, but no other node can use the value while a tag's shard fails.
-            Some(channel) if is_stored => !self.has_readable_log(channel).await,
-            _ => node.is_redis_down(name.slot().channel),
-        };
-        Ok(if is_outage {
-            InsertOutcome::Local
-        } else {
-            InsertOutcome::Failed
-        })
-    }
-
-    async fn has_readable_log(&self, channel: ChannelId) -> bool {
-        let node = &self.node;
-        let name = any_name_in(channel);
-        let read = node.ports.store.read(name);
-        !node.is_redis_down(channel) && node.call_l2_unless_down("read", name, read).await.is_some()
-    }
-
-    /// Returns whether the invalidation has reached the log in time. Its commit deletes the value that L2 has then.
-    async fn invalidate_through_log(&self, name: EntryName, deadline: Instant) -> Result<bool, RevokeError> {
-        let node = &self.node;
-        let mut invalidation = node.submit_data_invalidation(StatementBody::KeyInvalidation(name))?;
-        if node.await_commit(&mut invalidation, deadline).await {
-            node.await_log_entry(&mut invalidation, deadline).await;
-        }
-        Ok(invalidation.is_in_log())
-    }
-
-    async fn write_to_l2(
+    async fn insert(
         &self,
         name: EntryName,
-        captured: &FillCapture,
         value: &PreparedValue,
-        is_in_log: bool,
-    ) -> L2Write {
+        mut invalidation: BoxFuture<'static, Invalidated>,
+    ) -> InsertOutcome {
         let node = &self.node;
-        if !self.namespace.l2 {
-            return L2Write::Failed;
+        let mut machine = Insert::new(InsertConfig {
+            channel: name.slot().channel,
+            shares_l2: node.ports.has_log,
+            l2: match (self.namespace.l2, value.fits_l2()) {
+                (false, _) => L2Use::Off,
+                (true, false) => L2Use::Unfit,
+                (true, true) => L2Use::Storable,
+            },
+        });
+        let began = Instant::now();
+        let nonce = Nonce(node.random());
+        let mut captured = FillCapture::default();
+        let mut lock = None;
+        let mut turn = None;
+
+        let mut outcome = InsertOutcome::Failed;
+        while let Some(action) = machine.poll() {
+            let input = match action {
+                Action::Invalidate => {
+                    let invalidated = (&mut invalidation).await;
+                    turn = invalidated.turn;
+                    Input::Invalidated(invalidated.delivery)
+                }
+                Action::Capture => {
+                    let mut catch_up = CatchUp::begin(node).with_search_deadline(began + COMMIT_WAIT);
+                    let lagging = catch_up.find_lagging_channel(&name, &value.tags).await;
+                    captured = self.capture();
+                    let epoch = captured.epoch_of(&name);
+                    Input::Captured { epoch, lagging }
+                }
+                Action::StoreOrLock(delivery) => {
+                    lock = Some(LockGuard::new(node, name, nonce));
+                    Input::LockReplied(self.store_or_lock(name, nonce, &captured, value, delivery).await)
+                }
+                Action::Store(place) => {
+                    let record = self.seal(&name, place, |tag| captured.position_of(tag), value);
+                    Input::StoreReplied(node.l2.store(name, nonce, record).await)
+                }
+                Action::ReleaseLock => {
+                    node.l2.release_lock(name, nonce).await;
+                    continue;
+                }
+                Action::CheckOutage(channel) => {
+                    self.counters.unshared.add();
+                    let is_outage = node.l2.state(channel) == RedisState::Down;
+                    Input::OutageChecked { is_outage }
+                }
+                Action::ProbeLog(channel) => {
+                    self.counters.unshared.add();
+                    let is_outage = !node.l2.responds(channel).await;
+                    Input::OutageChecked { is_outage }
+                }
+                Action::StoreInL1 => {
+                    self.keep_in_l1(&name, captured.version, value);
+                    continue;
+                }
+                Action::Finish(end) => {
+                    outcome = end;
+                    continue;
+                }
+            };
+            machine.handle(Moment::ORIGIN.plus(began.elapsed()), input);
         }
 
-        let nonce = Nonce(node.random());
-        let guard = LockGuard::new(node, name, nonce);
-        let lock_expiry = Instant::now() + LOCK_TTL;
-        let request = self.store_or_lock(name, nonce, captured, value);
-        // The commit has shown that this shard responds, whichever call has timed out meanwhile.
-        let response = if is_in_log {
-            node.call_l2("lease", name, request).await
-        } else {
-            node.call_l2_if_responsive("lease", name, request).await
-        };
-
-        let written = match response {
-            Some(None) => L2Write::Stored,
-            // The value records log positions, which are only comparable within one epoch. It is also bound to the L2
-            // generation, whose change outdates all L2 values of the channel.
-            Some(Some(LeaseOutcome::Taken(epoch, l2_generation))) if captured.epoch_of(&name) == Some(epoch) => {
-                let record = self.seal_loaded(&name, (epoch, l2_generation), captured, value);
-                match self.store(name, nonce, record, value.lifespan.usable_for).await {
-                    Some(true) => L2Write::Stored,
-                    // On a node without CPU time, the lock can expire although no other writer exists.
-                    Some(false) if Instant::now() < lock_expiry => L2Write::Taken,
-                    Some(false) | None => L2Write::Failed,
-                }
-            }
-            // L2 is in another epoch than this node. Fills must not wait for the lock.
-            Some(Some(LeaseOutcome::Taken(..))) => {
-                node.release_lock(name, nonce).await;
-                L2Write::Failed
-            }
-            Some(Some(LeaseOutcome::Present | LeaseOutcome::Held(_))) => L2Write::Taken,
-            Some(Some(LeaseOutcome::OnHold)) => L2Write::OnHold,
-            Some(Some(LeaseOutcome::NoLog)) | None => L2Write::Failed,
-        };
-        guard.dismiss();
-        written
+        if let Some(lock) = lock {
+            lock.dismiss();
+        }
+        drop(turn);
+        outcome
     }
 
-    /// Requests the lock. The result is `None` if L2 has stored the value at once.
-    fn store_or_lock(
+    async fn store_or_lock(
         &self,
         name: EntryName,
         nonce: Nonce,
         captured: &FillCapture,
         value: &PreparedValue,
-    ) -> BoxFuture<'_, Result<Option<LeaseOutcome>, PortError>> {
-        let store = &self.node.ports.store;
+        delivery: Delivery,
+    ) -> LockReply {
         let head = self.node.machine().log_reader().watermark(name.slot().channel);
         let head = head.filter(|head| captured.epoch_of(&name) == Some(head.epoch()));
-        let record = head.and_then(|head| self.seal_loaded(&name, head.place(), captured, value));
-
-        match head.zip(record) {
-            Some((head, record)) => {
-                store.store_or_lease(name, head, record, value.lifespan.usable_for, nonce, LOCK_TTL)
-            }
-            None => Box::pin(async move { store.lease(name, nonce, None, LOCK_TTL).await.map(Some) }),
-        }
+        let record = head.and_then(|head| Some((head, self.seal_loaded(&name, head.place(), captured, value)?)));
+        self.node.l2.store_or_lock(name, nonce, record, delivery).await
     }
 }

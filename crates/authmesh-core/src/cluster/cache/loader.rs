@@ -72,6 +72,9 @@ where
     }
 
     async fn load(self, (): ()) -> Result<CacheValue<V>, CacheError<E>> {
-        (self.0)().await.map(Into::into).map_err(CacheError::Load)
+        let loaded = (self.0)().await;
+        loaded
+            .map(Into::into)
+            .map_err(|error| CacheError::Load(Arc::new(error)))
     }
 }

@@ -33,7 +33,7 @@ impl Drop for LockGuard<'_> {
             && let Ok(runtime) = Handle::try_current()
         {
             let node = Arc::clone(self.node);
-            let release = async move { node.release_lock(name, nonce).await };
+            let release = async move { node.l2.release_lock(name, nonce).await };
             self.node.tasks.spawn_on(release, &runtime);
         }
     }

@@ -5,17 +5,21 @@
 
 mod batch;
 mod caches;
-mod claim;
 mod collector;
+mod counters;
 mod entry;
 mod fill;
 mod flight;
+mod held_write;
 mod insert;
-mod l2;
+mod insert_if_absent;
+mod invalidate;
 mod loader;
 mod lock_guard;
 mod namespace;
 mod read;
+mod records;
+pub mod remote;
 mod statistics;
 mod summary;
 #[cfg(test)]
@@ -40,7 +44,7 @@ use authmesh_proto::time::{Moment, Unix};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::base::error::{BuildError, CacheError, RevokeError};
+use crate::base::error::BuildError;
 use crate::base::limits;
 use crate::base::telemetry::NamespaceCounters;
 use crate::cluster::l1::{KeyDigester, RowState};
@@ -50,13 +54,15 @@ pub(crate) use caches::Caches;
 use caches::MAX_TRACKED_NAMESPACES;
 use entry::Aging;
 pub(crate) use entry::Entry;
-pub use insert::{InsertOutcome, insert_with_outcome};
+pub use insert::insert_with_outcome;
+use invalidate::Pacing;
+pub use invalidate::invalidate_tags;
 pub(crate) use loader::{Loader, ValueFilter};
 pub use namespace::Namespace;
 pub use read::CacheRead;
 pub(crate) use statistics::{cluster_namespaces, keep_publishing_namespaces};
 pub(crate) use summary::summarize_l2;
-pub use write::{WriteOptions, WriteOutcome};
+pub use write::{ChangeResult, WriteOptions, WriteOutcome};
 
 /// A value for the cache, with its lifetime and tags.
 #[derive(Debug, Clone)]
@@ -118,8 +124,10 @@ impl<V> From<V> for CacheValue<V> {
 
 /// A namespace of the cache, for values of one type. Cheap to clone.
 ///
-/// Redis stores values as JSON, so that two versions of a program can share them. A float can change in its last
-/// digit there, unless your program enables the feature `float_roundtrip` of `serde_json`.
+/// Redis stores values as JSON, so that two versions of a program can share them.
+///
+/// Any number of writes may run at once. They wait for their turn while the node or Redis is busy, so that sign-outs
+/// never queue behind them.
 ///
 /// Read through the cache, and change the source inside [`Cache::write`]:
 ///
@@ -146,6 +154,7 @@ impl<V> From<V> for CacheValue<V> {
 /// ```
 pub struct Cache<V> {
     shared: Arc<CacheState>,
+    pacing: Pacing,
     _values: PhantomData<fn() -> V>,
 }
 
@@ -167,6 +176,7 @@ impl<V> Clone for Cache<V> {
     fn clone(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
+            pacing: self.pacing,
             _values: PhantomData,
         }
     }
@@ -178,12 +188,6 @@ impl<V> fmt::Debug for Cache<V> {
             .field("namespace", &self.shared.namespace.name)
             .finish()
     }
-}
-
-/// Counts a write that the server has refused.
-pub fn count_refusal<V>(cache: &Cache<V>) {
-    cache.shared.counters.refusals.add();
-    cache.shared.node.pace.record_overload();
 }
 
 /// A value of any namespace. L1 holds values of many types.
@@ -243,6 +247,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// Skips the checks of [`Cache::new`], for authmesh's own namespaces. All entries get the invalidation tag `tag`.
     pub(crate) fn internal(node: &Arc<Node>, caches: &Arc<Caches>, namespace: Namespace, tag: ScopeId) -> Self {
         Self {
+            pacing: namespace.reserved().map_or(Pacing::Paced, |_| Pacing::Immediate),
             shared: Arc::new(CacheState::new(node, caches, namespace, tag)),
             _values: PhantomData,
         }
@@ -287,7 +292,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         match self.shared.lookup_l1(key.as_ref(), |entry, _| entry.value()) {
             Ok(value) => Some(value),
             // Boxed, so that the future stays small for hits.
-            Err(name) => Box::pin(self.find_in_l2(&name)).await,
+            Err(name) => Box::pin(self.shared.find_in_l2(&name)).await.ok(),
         }
     }
 
@@ -300,149 +305,13 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(crate) async fn find(&self, name: &EntryName) -> Option<Arc<V>> {
         match self.cached(name) {
             Some(value) => Some(value),
-            None => self.find_in_l2(name).await,
+            None => self.shared.find_in_l2(name).await.ok(),
         }
-    }
-
-    async fn find_in_l2(&self, name: &EntryName) -> Option<Arc<V>> {
-        let version = self.shared.history().version();
-        match self.shared.read_l2::<V>(name).await {
-            // An entry that was invalidated meanwhile is not cached, but this caller arrived earlier and may use it.
-            l2::L2Lookup::Valid(value, _) if value.is_fresh() => {
-                self.shared.counters.l2.add();
-                self.shared.keep_in_l1(name, version, &value).value()
-            }
-            _ => {
-                self.shared.counters.misses.add();
-                None
-            }
-        }
-    }
-
-    /// Replaces the value under a key on every node: invalidates the old one, then shares the new one. The new value is
-    /// not kept while the key's source is being written ([`Cache::write`]), if another insert came first, or if it has
-    /// [too many tags](CacheValue::tag).
-    ///
-    /// If Redis fails or is slow, only this node may have the new value. That is no error, and counts as
-    /// [`unshared`](crate::NamespaceStats::unshared).
-    ///
-    /// A value from your own query can overwrite a newer change. Query inside [`Cache::get_or_load`] instead.
-    ///
-    /// The error does not implement `Display`, because `()` does not. Convert it like this:
-    ///
-    /// ```
-    /// # async fn doc(visits: authmesh_core::Cache<u32>) -> Result<(), Box<dyn std::error::Error>> {
-    /// visits.insert("alice", 1).await.map_err(|error| format!("{error:?}"))?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// Cancel safety: the old value is invalidated, and the new one may not be kept.
-    ///
-    /// # Errors
-    /// When the value cannot be encoded, or the old one cannot be invalidated. Nothing has changed then.
-    pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError<()>> {
-        insert_with_outcome(self, key.as_ref(), value.into()).await.map(drop)
-    }
-
-    /// Invalidates a key on every node. Returns `false` if the invalidation was not confirmed in time. It is still in
-    /// effect on this node, and will reach the others.
-    ///
-    /// # Errors
-    /// When the node is shutting down.
-    pub async fn remove(&self, key: impl AsRef<[u8]>) -> Result<bool, RevokeError> {
-        let name = self.shared.name(key.as_ref());
-        self.forget(&name);
-        self.shared.invalidate(StatementBody::KeyInvalidation(name)).await
-    }
-
-    /// Invalidates all entries of the namespace that have a tag, on every node. O(1). Returns as [`Cache::remove`].
-    ///
-    /// The cluster remembers the tag for about a day. Beyond [the limit](crate::Builder::max_revocations) of such tags,
-    /// a new tag clears the whole namespace.
-    ///
-    /// # Errors
-    /// When the node is shutting down.
-    pub async fn invalidate_tag(&self, tag: &str) -> Result<bool, RevokeError> {
-        let invalidation = self.shared.tag_invalidation(self.shared.tag(tag));
-        self.shared.invalidate(invalidation).await
-    }
-
-    /// Invalidates all entries of the namespace on every node. O(1). Returns as [`Cache::remove`].
-    ///
-    /// # Errors
-    /// When the node is shutting down.
-    pub async fn clear(&self) -> Result<bool, RevokeError> {
-        let invalidation = tag_revocation(&self.shared.node, self.shared.namespace_tag);
-        self.shared.invalidate(invalidation).await
     }
 
     /// Whether there is a value under a key, in L1 or L2.
     pub async fn exists(&self, key: impl AsRef<[u8]>) -> bool {
         self.get(key).await.is_some()
-    }
-
-    /// Stores a value in Redis if there is none, and returns whether it was stored. If several nodes try at once, one
-    /// succeeds; while the key's source is being written ([`Cache::write`]), none does.
-    ///
-    /// Like `SET NX`, this suits work that should not run twice, but may. The value is lost when Redis loses data, and
-    /// when the nodes flush L2 after an outage. It goes to Redis even with [`Namespace::l2`] off, and reads then do not
-    /// find it.
-    ///
-    /// # Errors
-    /// When the value cannot be encoded, is too large or has too many tags, or when Redis is unavailable.
-    /// [`CacheError::Undecided`] if the node cannot tell whether the key's value was invalidated.
-    pub async fn insert_if_absent(
-        &self,
-        key: impl AsRef<[u8]>,
-        value: impl Into<CacheValue<V>>,
-    ) -> Result<bool, CacheError<()>> {
-        let name = self.shared.name(key.as_ref());
-        let prepared = self.shared.prepare(value.into()).map_err(CacheError::Encode)?;
-        self.shared.count_write();
-        let is_stored = self.shared.store_if_absent(&name, &prepared).await?;
-        if is_stored {
-            // Otherwise this node would keep serving a stale value, or one that only its L1 has.
-            self.forget(&name);
-        }
-        Ok(is_stored)
-    }
-
-    /// Adds to a counter in Redis, and returns its new value. Counters have their own keys, apart from values.
-    /// `lifetime` begins with the first increment.
-    ///
-    /// # Errors
-    /// When Redis is unavailable.
-    pub async fn increment(&self, key: impl AsRef<[u8]>, by: i64, lifetime: Duration) -> Result<i64, CacheError<()>> {
-        let name = self.shared.name(key.as_ref());
-        let node = &self.shared.node;
-        let increment = node.ports.store.increment(name, by, lifetime);
-        Ok(node.observe_l2(name, increment).await?)
-    }
-
-    /// The value of a counter. `None`: there is none.
-    ///
-    /// # Errors
-    /// When Redis is unavailable.
-    pub async fn counter(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
-        let name = self.shared.name(key.as_ref());
-        let deletes_counter = false;
-        let node = &self.shared.node;
-        Ok(node
-            .observe_l2(name, node.ports.store.counter(name, deletes_counter))
-            .await?)
-    }
-
-    /// Deletes a counter, and returns its last value. The next increment begins again.
-    ///
-    /// # Errors
-    /// When Redis is unavailable.
-    pub async fn reset(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError<()>> {
-        let name = self.shared.name(key.as_ref());
-        let deletes_counter = true;
-        let node = &self.shared.node;
-        Ok(node
-            .observe_l2(name, node.ports.store.counter(name, deletes_counter))
-            .await?)
     }
 }
 
@@ -475,21 +344,9 @@ impl CacheState {
             .scope(ScopeKind::Tag, &self.namespace.name, &value)
     }
 
-    /// The statement that invalidates a tag, or the whole namespace if the table has no room for the tag.
-    fn tag_invalidation(&self, tag: ScopeId) -> StatementBody {
-        let node = &*self.node;
-        let has_room = node.revocations().has_room_for_tag(tag);
-        tag_revocation(node, if has_room { tag } else { self.namespace_tag })
-    }
-
     fn count_write(&self) {
         self.counters.writes.add();
         self.node.pace.record_write();
-    }
-
-    async fn invalidate(&self, invalidation: StatementBody) -> Result<bool, RevokeError> {
-        self.count_write();
-        self.node.invalidate_and_wait(invalidation).await
     }
 
     fn history(&self) -> &History {
@@ -626,6 +483,16 @@ struct FillCapture {
     version: Version,
     /// The last applied position in each channel of the revocation log.
     applied: Vec<Option<(Epoch, Position)>>,
+}
+
+impl FillCapture {
+    fn epoch_of(&self, name: &EntryName) -> Option<Epoch> {
+        self.applied[name.slot().channel.index()].map(|(epoch, _)| epoch)
+    }
+
+    fn position_of(&self, tag: ScopeId) -> Option<(Epoch, Position)> {
+        self.applied[tag.slot().channel.index()]
+    }
 }
 
 /// Builds the message that makes all nodes invalidate the entries with a tag.

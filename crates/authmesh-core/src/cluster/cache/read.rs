@@ -66,7 +66,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<R, E>> + Send,
         R: Into<CacheValue<V>> + Send,
-        E: Clone + Send + Sync + 'static,
+        E: Send + Sync + 'static,
     {
         match self.young_value(key.as_ref()) {
             Ok(value) => Ok(value),
@@ -95,7 +95,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         L: FnOnce() -> F + Send + 'static,
         F: Future<Output = Result<R, E>> + Send,
         R: Into<CacheValue<V>> + Send,
-        E: Clone + Send + Sync + 'static,
+        E: Send + Sync + 'static,
     {
         let hit = self.shared.lookup_l1(key.as_ref(), |entry, now| {
             (!entry.is_aging(now)).then(|| Arc::clone(entry))
@@ -119,7 +119,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     /// Loads a value after an L1 miss. The loader decides which cached values are acceptable, and when it may run.
-    pub(crate) async fn load_with<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+    pub(crate) async fn load_with<T: Loader<V, E>, E: Send + Sync + 'static>(
         &self,
         name: EntryName,
         loader: T,
@@ -127,7 +127,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         self.read(name, loader).await?.value()
     }
 
-    async fn read<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+    async fn read<T: Loader<V, E>, E: Send + Sync + 'static>(
         &self,
         name: EntryName,
         loader: T,
@@ -165,7 +165,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     }
 
     /// Waits for a flight of the key, and for the next one if it is abandoned. Returns the loader if it was not needed.
-    async fn await_value<T: Loader<V, E>, E: Clone + Send + Sync + 'static>(
+    async fn await_value<T: Loader<V, E>, E: Send + Sync + 'static>(
         &self,
         name: EntryName,
         mut loader: T,
@@ -182,7 +182,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
 
 impl CacheState {
     /// Waits for the flight's value. If the flight fails or is slow, returns the value that it refreshes.
-    async fn await_flight<E: Clone + 'static>(
+    async fn await_flight<E: 'static>(
         &self,
         name: &EntryName,
         waiter: &mut Waiter,

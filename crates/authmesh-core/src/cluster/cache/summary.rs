@@ -9,7 +9,7 @@ use authmesh_proto::observe::ValueSummary;
 use highway::{HighwayHash as _, HighwayHasher, Key};
 
 use super::entry::EntrySummary;
-use super::l2::L2Lookup;
+use super::records::L2Lookup;
 use super::{CacheState, Caches, Namespace, PreparedValue};
 use crate::base::limits;
 use crate::cluster::node::Node;

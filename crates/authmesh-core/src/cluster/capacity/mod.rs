@@ -67,13 +67,13 @@ pub(crate) async fn resize_to_container(pool: Arc<Pool>, node: Arc<Node>) {
         );
 
         let pool = Arc::clone(&pool);
-        let store = Arc::clone(&node.ports.store);
+        let node = Arc::clone(&node);
         // Resizing touches every entry, so it runs on a blocking thread.
         let resize = move || {
             pool.resize(new_size);
             if new_size < size {
                 // A node without a cluster also has L2 in its own memory. This empties that L2.
-                store.free_memory();
+                node.l2.free_memory();
             }
         };
         let _ = tokio::task::spawn_blocking(resize).await;

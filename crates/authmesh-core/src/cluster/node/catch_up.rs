@@ -6,7 +6,8 @@ use authmesh_proto::commit::InvalidationTarget;
 use authmesh_proto::ident::{ChannelId, EntryName, ScopeId};
 use tokio::time::{Instant, sleep};
 
-use super::{L2_TIMEOUT, Node};
+use super::Node;
+use crate::cluster::l2::{L2_TIMEOUT, RedisState};
 
 const MIN_PAUSE: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_millis(16);
@@ -51,7 +52,8 @@ impl<'a> CatchUp<'a> {
             self.deadline
         };
         let time_left = deadline.saturating_duration_since(Instant::now());
-        if time_left.is_zero() || !node.is_log_available(channel) || !node.machine().can_catch_up(channel) {
+        let is_failing = node.l2.state(channel) >= RedisState::Failing;
+        if time_left.is_zero() || is_failing || !node.machine().can_catch_up(channel) {
             return false;
         }
 
@@ -67,12 +69,8 @@ impl<'a> CatchUp<'a> {
         true
     }
 
-    /// Waits for the log entries of all known invalidations of a key and its tags. Returns whether they have arrived.
-    pub(crate) async fn await_positions(&mut self, name: &EntryName, tags: &[ScopeId]) -> bool {
-        self.find_lagging_channel(name, tags).await.is_none()
-    }
-
-    /// Like [`Self::await_positions`], but returns the first channel whose entries have not arrived.
+    /// Waits for the log entries of all known invalidations of a key and its tags. Returns the first channel whose
+    /// entries have not arrived.
     pub(crate) async fn find_lagging_channel(&mut self, name: &EntryName, tags: &[ScopeId]) -> Option<ChannelId> {
         let key = (InvalidationTarget::Entry(*name), name.slot());
         let tags = tags.iter().map(|tag| (InvalidationTarget::Tag(*tag), tag.slot()));

@@ -219,7 +219,7 @@ impl Node {
             return;
         }
         *next_read = now.boot.plus(MEMBERS_READ_PERIOD);
-        let lacks_redis = !self.ports.has_log || self.ports.log_error.lock().is_some();
+        let lacks_redis = !self.ports.has_log || self.log_error().is_some();
         let gossip = machine.gossip().filter(|_| lacks_redis);
         if let Some(time) = gossip.and_then(|gossip| gossip.members_clock(now.boot)) {
             clock.update(|readings| readings.record_members(time, now));

@@ -12,9 +12,7 @@ mod driver;
 mod feed;
 mod gossip;
 mod invalidations;
-mod l2_outages;
 mod members;
-mod pace;
 mod ports;
 mod problems;
 mod redis_call;
@@ -25,6 +23,7 @@ mod statements;
 mod statistics;
 mod wakes;
 mod write_queue;
+mod write_turns;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -35,7 +34,7 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::freshness::RevocationCounter;
-use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Origin, Position, ScopeId};
+use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Origin, Position, ScopeId};
 use authmesh_proto::lifetimes;
 use authmesh_proto::log_reader::LogReaderConfig;
 use authmesh_proto::member::MemberStatistics;
@@ -52,15 +51,14 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-use tracing::{Instrument as _, Span};
 
 use crate::base::error::VerifyError;
-use crate::base::problems::Problems;
+use crate::base::problems::{Problems, kinds};
 use crate::base::reports::{CommitFailure, Reports};
-use crate::base::telemetry::{
-    Attribute, Counters, Timer, Timing, Timings, attr_value, has_parent_span, key_span, record_failure,
-};
-use crate::ports::{BoxFuture, Gossip, GossipRequest, LeaseOutcome, PortError, StoreRead};
+use crate::base::telemetry::{Attribute, Counters, Timer, Timing, Timings};
+use crate::cluster::l2::{L2, L2Reports};
+use crate::cluster::pace::Pace;
+use crate::ports::{BoxFuture, Gossip, GossipRequest, Store};
 
 pub(crate) use authmesh_proto::node::{CommitProgress, SnapshotState};
 pub(crate) use catch_up::CatchUp;
@@ -70,18 +68,15 @@ pub use gossip::{GossipHealth, GossipStats};
 pub(crate) use gossip::{gossip_node, to_gossip_peer};
 pub(crate) use invalidations::History;
 use invalidations::Invalidations;
-pub(crate) use l2_outages::{any_name_in, keep_probing_l2};
 pub use members::Member;
-use ports::split_result;
 pub(crate) use ports::{Adapters, Ports};
 pub(crate) use revocable::{Revocable, other_spelling};
 pub(crate) use rotation::reencrypt_on_key_change;
-pub(crate) use statements::{COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
+pub use statements::CommitState;
+pub(crate) use statements::{Admission, COMMIT_WAIT, Deduplication, SubmittedStatement, WriteGuard};
 pub(crate) use statistics::keep_publishing_stats;
 use wakes::Wakes;
 pub(crate) use write_queue::belongs_in_snapshot;
-
-const L2_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
 pub(crate) struct Node {
@@ -105,21 +100,20 @@ pub(crate) struct Node {
     machine: Mutex<NodeMachine>,
     /// The statements that wait to be committed or confirmed.
     pub(crate) statements: statements::Statements,
-    commit_outages: commit_waits::CommitOutages,
-    l2_outages: l2_outages::L2Outages,
-    pub(crate) pace: pace::Pace,
+    pub(crate) l2: L2,
+    pub(crate) pace: Arc<Pace>,
     extensions: Vec<Arc<dyn Extension>>,
-    pub(crate) counters: Counters,
+    pub(crate) counters: Arc<Counters>,
     /// The statistics that the node publishes for operators, such as request rates.
     statistics: Mutex<MemberStatistics>,
     /// The members' details from the last read of their registrations, for an outage of Redis.
     member_details: Mutex<members::DetailsByOrigin>,
     /// Latency histograms. Set if metrics are enabled.
-    timings: OnceLock<Timings>,
+    timings: Arc<OnceLock<Timings>>,
     /// Events and errors that wait to be logged.
     pub(crate) reports: Reports,
     /// Lock order: first the problems, then everything else.
-    pub(crate) problems: Problems,
+    pub(crate) problems: Arc<Problems>,
     sync_watch: gossip::SyncWatch,
     /// The re-encryption of the revocations in Redis after the key ring has changed.
     rotation: rotation::Rotation,
@@ -188,6 +182,7 @@ pub(crate) struct NodeParts {
     /// What this node [announces](authmesh_proto::announced) both by gossip and in its registration.
     pub(crate) announcements: Vec<u16>,
     pub(crate) ports: Ports,
+    pub(crate) store: Arc<dyn Store>,
     pub(crate) codec: Codec,
     pub(crate) log_reader: LogReaderConfig,
     /// The maximum number of revocations.
@@ -216,7 +211,21 @@ impl Node {
             ..NodeConfig::default()
         };
 
+        let (counters, timings, pace) = Default::default();
+        let problems = Arc::new(Problems::default());
+        let (all_problems, clock) = (Arc::clone(&problems), Arc::clone(&parts.ports.clock));
+        let l2_reports = L2Reports {
+            counters: Arc::clone(&counters),
+            timings: Arc::clone(&timings),
+            pace: Arc::clone(&pace),
+            on_full: Box::new(move |cause| {
+                let now = clock.correct(clock.system().exactly());
+                all_problems.set(now, kinds::REDIS_FULL, None, Some(cause));
+            }),
+        };
+
         Arc::new(Self {
+            l2: L2::new(parts.store, parts.ports.has_log, lease, l2_reports),
             name: parts.name,
             address: parts.address,
             announcements: Mutex::new(parts.announcements),
@@ -229,16 +238,14 @@ impl Node {
             feed: feed::RevocationFeed::new(now),
             machine: Mutex::new(NodeMachine::new(config, origin, AllSafetyRules, now.boot)),
             statements: statements::Statements::default(),
-            commit_outages: commit_waits::CommitOutages::default(),
-            l2_outages: l2_outages::L2Outages::new(lease),
-            pace: pace::Pace::default(),
+            pace,
             extensions: parts.extensions,
-            counters: Counters::default(),
+            counters,
             statistics: Mutex::default(),
             member_details: Mutex::default(),
-            timings: OnceLock::new(),
+            timings,
             reports: Reports::default(),
-            problems: Problems::default(),
+            problems,
             sync_watch: gossip::SyncWatch::default(),
             rotation: rotation::Rotation::default(),
             startup: startup::Startup::default(),
@@ -403,7 +410,7 @@ impl Node {
 
     /// Why the last periodic read of the revocation logs failed. `None` if it succeeded.
     pub(crate) fn log_error(&self) -> Option<String> {
-        self.ports.log_error.lock().clone()
+        self.l2.health.heads_error()
     }
 
     /// Why commits keep failing while reads work. If reads fail too, [`Node::log_error`] has the cause.
@@ -424,122 +431,6 @@ impl Node {
                 .redis()?
                 .machine_lead(self.ports.clock.system().exactly()),
         )
-    }
-
-    /// Calls L2 about `name` with [`L2_TIMEOUT`]. Returns `None` on failure, which counts as a miss.
-    pub(crate) async fn call_l2<T>(
-        &self,
-        operation: &'static str,
-        name: EntryName,
-        call: BoxFuture<'_, Result<T, PortError>>,
-    ) -> Option<T> {
-        // Without a shared revocation log, L2 is in this process, so the call needs no client span.
-        let span = if self.ports.has_log && has_parent_span() {
-            key_span!("authmesh.l2", otel.kind = "client", authmesh.operation = operation)
-        } else {
-            Span::none()
-        };
-
-        let timer = self.start_timer();
-        let sent_at = tokio::time::Instant::now();
-        let call = tokio::time::timeout(L2_TIMEOUT, self.observe_l2(name, call));
-        let result = call.instrument(span.clone()).await;
-        if result.is_err() && self.ports.has_log {
-            self.l2_outages.record_call_timeout(name.slot().channel, sent_at);
-        }
-
-        let (value, error) = split_result(result);
-        self.record_call_end(Timing::L2, operation, timer, error, &span);
-        if error.is_some() {
-            self.counters.cache_l2_failures.add();
-        }
-        value
-    }
-
-    /// Like [`Self::call_l2`], for a call that a request waits for.
-    ///
-    /// If L2 hangs, only the first requests wait for it. Later requests skip the channel until a call in it succeeds.
-    pub(crate) async fn call_l2_if_responsive<T>(
-        &self,
-        operation: &'static str,
-        name: EntryName,
-        call: BoxFuture<'_, Result<T, PortError>>,
-    ) -> Option<T> {
-        let channel = name.slot().channel;
-        if self.l2_outages.hangs(channel) {
-            self.skip_l2(channel);
-            return None;
-        }
-        self.call_l2(operation, name, call).await
-    }
-
-    /// Like [`Self::call_l2_if_responsive`], for a call that protects coherence. One slow call is no reason to skip it.
-    pub(crate) async fn call_l2_unless_down<T>(
-        &self,
-        operation: &'static str,
-        name: EntryName,
-        call: BoxFuture<'_, Result<T, PortError>>,
-    ) -> Option<T> {
-        if self.l2_outages.is_down(name.slot().channel) {
-            self.call_l2_if_responsive(operation, name, call).await
-        } else {
-            self.call_l2(operation, name, call).await
-        }
-    }
-
-    fn skip_l2(&self, channel: ChannelId) {
-        self.counters.cache_l2_failures.add();
-        self.l2_outages.request_probe(channel);
-    }
-
-    /// Reads the value under a name, unless L2 hangs.
-    pub(crate) async fn read_l2(&self, name: EntryName) -> Option<StoreRead> {
-        self.call_l2_if_responsive("read", name, self.ports.store.read(name))
-            .await
-    }
-
-    /// Tries to take the single-flight lock on an L2 entry. The lock may replace the outdated value `stale`. Returns
-    /// `None` if L2 failed.
-    pub(crate) async fn acquire_lock(
-        &self,
-        name: EntryName,
-        nonce: Nonce,
-        stale: Option<Vec<u8>>,
-        ttl: Duration,
-    ) -> Option<LeaseOutcome> {
-        let call = self.ports.store.lease(name, nonce, stale, ttl);
-        self.call_l2_if_responsive("lease", name, call).await
-    }
-
-    /// Extends a single-flight lock. Returns `false` if this node has lost the lock, or L2 failed.
-    pub(crate) async fn renew_lock(&self, name: EntryName, nonce: Nonce, ttl: Duration) -> bool {
-        let call = self.ports.store.renew(name, nonce, ttl);
-        self.call_l2("renew", name, call).await == Some(true)
-    }
-
-    pub(crate) async fn release_lock(&self, name: EntryName, nonce: Nonce) {
-        self.call_l2("release", name, self.ports.store.release(name, nonce))
-            .await;
-    }
-
-    fn record_call_end(
-        &self,
-        timing: Timing,
-        operation: &'static str,
-        timer: Timer,
-        error: Option<&'static str>,
-        span: &Span,
-    ) {
-        if let Some(error) = error {
-            record_failure(span, error);
-        }
-        if self.ports.has_log {
-            let attributes = [
-                ("operation", attr_value(operation)),
-                ("error.type", error.and_then(attr_value)),
-            ];
-            self.record_timing(timing, timer, &attributes);
-        }
     }
 }
 

@@ -6,10 +6,10 @@ use authmesh_proto::ident::{CHANNELS, ChannelId};
 use authmesh_proto::time::Moment;
 
 use super::gossip::describe_silence;
-use super::{Coherence, L2_TIMEOUT, Node};
+use super::{Coherence, Node};
 use crate::base::limits::WAITING_REVOCATIONS_WARNING;
 use crate::base::problems::{Review, kinds};
-use crate::ports::PortError;
+use crate::cluster::l2::L2_TIMEOUT;
 
 /// A starting node is not logged as blind during this time.
 const STARTUP_GRACE: Duration = Duration::from_secs(3);
@@ -109,13 +109,6 @@ impl Node {
     fn redis_error(&self, now: Moment) -> Option<String> {
         self.log_error()
             .or_else(|| self.reports.call_error(now).filter(|_| !self.has_redis_lease(now)))
-    }
-
-    /// Only writes to L2 show that Redis is full, because revocations are stored beyond its limit.
-    pub(crate) fn report_if_full(&self, error: &PortError) {
-        if let PortError::Full(cause) = error {
-            self.problems.set(self.now(), kinds::REDIS_FULL, None, Some(cause));
-        }
     }
 
     fn has_redis_lease(&self, now: Moment) -> bool {

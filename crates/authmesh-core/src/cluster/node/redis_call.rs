@@ -4,8 +4,7 @@ use authmesh_proto::node::CALL_TIMEOUT;
 use tracing::{Instrument as _, Span};
 
 use super::Node;
-use super::ports::split_result;
-use crate::base::telemetry::{Timing, has_parent_span, span};
+use crate::base::telemetry::{Timing, attr_value, has_parent_span, record_failure, span};
 use crate::ports::{BoxFuture, PortError};
 
 /// As [`try_call_redis`], for callers that do not need the error.
@@ -30,17 +29,24 @@ pub(super) async fn try_call_redis<T>(
     };
     let timer = node.start_timer();
     let result = tokio::time::timeout(CALL_TIMEOUT, call).instrument(span.clone()).await;
-    let error = match &result {
-        Ok(Ok(_)) => None,
-        Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("no response within {CALL_TIMEOUT:?}")),
+    let (result, error_code) = match result {
+        Ok(Ok(value)) => (Ok(value), None),
+        Ok(Err(error)) => (Err(error.to_string()), Some(error.code())),
+        Err(_) => (Err(format!("no response within {CALL_TIMEOUT:?}")), Some("timeout")),
     };
-    if let Some(error) = &error {
+
+    let error = result.as_ref().err().map(String::as_str);
+    if let Some((error, code)) = error.zip(error_code) {
         tracing::debug!(target: "authmesh::node::jobs", %error, what = operation, "a port call failed");
+        record_failure(&span, code);
     }
-    node.reports
-        .record_call(node.monotonic_now(), operation, error.as_deref());
-    let (value, error_code) = split_result(result);
-    node.record_call_end(Timing::LogCall, operation, timer, error_code, &span);
-    value.ok_or_else(|| error.unwrap_or_default())
+    node.reports.record_call(node.monotonic_now(), operation, error);
+    if node.ports.has_log {
+        let attributes = [
+            ("operation", attr_value(operation)),
+            ("error.type", error_code.and_then(attr_value)),
+        ];
+        node.record_timing(Timing::LogCall, timer, &attributes);
+    }
+    result
 }

@@ -10,7 +10,9 @@ use authmesh_proto::ident::{ChannelId, EntryName, Origin, StatementId};
 use authmesh_proto::internal::StatementClass;
 use authmesh_proto::node::{CommitProgress, NodeMachine, Rejected};
 use authmesh_proto::statement::{Revocation, RevocationKey, StatementBody};
+use authmesh_proto::write::Delivery;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::Span;
@@ -23,6 +25,55 @@ use crate::base::telemetry::{Timer, Timing, attr_value, span};
 /// How long a caller waits for the commit. The statement is in effect on this node at once, and is committed even
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
+
+/// Whether every coherent node is guaranteed to have a revocation within one lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
+pub enum CommitState {
+    /// This node has read the revocation from the log while the other members considered this node alive, or every
+    /// member in its view has applied the revocation. A node without Redis has also written the revocation to its
+    /// snapshot, unless [`AuthMesh::loses_revocations_on_restart`](crate::AuthMesh::loses_revocations_on_restart) is
+    /// true.
+    Committed,
+    /// The revocation is in effect on this node, which keeps trying to commit it and never rolls it back.
+    Unconfirmed,
+}
+
+impl CommitState {
+    /// Whether this is [`CommitState::Committed`].
+    #[must_use]
+    pub const fn is_committed(self) -> bool {
+        matches!(self, Self::Committed)
+    }
+
+    /// The state in lower case, as in JSON.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Committed => "committed",
+            Self::Unconfirmed => "unconfirmed",
+        }
+    }
+}
+
+impl From<Delivery> for CommitState {
+    fn from(delivery: Delivery) -> Self {
+        match delivery {
+            Delivery::Unconfirmed => Self::Unconfirmed,
+            Delivery::Confirmed | Delivery::InLog => Self::Committed,
+        }
+    }
+}
+
+/// When [`Node::submit`] rejects statements.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Admission {
+    /// If the commit queue is full.
+    WhileRoom,
+    /// If more than this many revocations would be uncommitted. This leaves room for other callers.
+    Within(usize),
+}
 
 /// Tracks a submitted statement. While a caller holds this, other nodes are asked to acknowledge it.
 #[derive(Debug)]
@@ -43,8 +94,20 @@ impl SubmittedStatement {
         }
     }
 
-    pub(crate) fn is_in_log(&self) -> bool {
-        self.progress.borrow().is_in_log
+    /// Only for an invalidation.
+    pub(crate) fn delivery(&self) -> Delivery {
+        let progress = self.progress.borrow();
+        match (progress.committed, progress.is_in_log) {
+            (false, _) => Delivery::Unconfirmed,
+            (true, false) => Delivery::Confirmed,
+            (true, true) => Delivery::InLog,
+        }
+    }
+
+    /// Returns whether the statement was committed within [`COMMIT_WAIT`].
+    pub(crate) async fn await_commit(mut self) -> bool {
+        let deadline = Instant::now() + COMMIT_WAIT;
+        self.wait(deadline, |progress| progress.committed).await.committed
     }
 
     /// Waits until `is_enough` accepts the progress, or until the deadline. Returns the last progress. Cancel safe.
@@ -110,7 +173,7 @@ pub(crate) struct Statements {
     awaited: Mutex<BTreeMap<StatementId, AwaitedStatement>>,
     /// Wakes the driver, because the state machine has new actions.
     pub(super) wake: Notify,
-    /// The number of running `Cache::write` calls. Each still has keys to invalidate.
+    /// The number of cache writes that still have invalidations to submit.
     running_writes: AtomicUsize,
     /// Nothing is committed after this is set.
     has_driver_ended: AtomicBool,
@@ -153,36 +216,32 @@ impl Statements {
 }
 
 impl Node {
-    /// Submits a revocation, or an invalidation of verdicts or provider responses. When this returns, it is in effect
-    /// on this node, and will be committed even if the caller drops the result.
-    pub(crate) fn submit(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
-        let invalidated_key = match &body {
-            StatementBody::KeyInvalidation(name) => Some(*name),
-            StatementBody::Revocation(_) => None,
-        };
-        match (self.submit_all(vec![body]), invalidated_key) {
-            (Err(RevokeError::Busy), Some(name)) => Ok(self.invalidate_whole_channel(&name)),
-            (statements, _) => statements?.pop().ok_or(RevokeError::Busy),
-        }
-    }
-
-    /// Like [`Node::submit`], for an invalidation of an application's data or of a token record. It always has room.
-    pub(crate) fn submit_data_invalidation(&self, body: StatementBody) -> Result<SubmittedStatement, RevokeError> {
+    /// Submits revocations, or invalidations of verdicts or provider responses, in this order, all or none. When this
+    /// returns, they are in effect on this node, and will be committed even if the caller drops the result.
+    pub(crate) fn submit(
+        &self,
+        bodies: Vec<StatementBody>,
+        admission: Admission,
+    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
         if self.is_shutting_down() {
             return Err(RevokeError::ShutDown);
         }
-        let mut submitted = self.submit_as(&mut self.machine(), vec![body], StatementClass::DataInvalidation)?;
-        submitted.pop().ok_or(RevokeError::Busy)
+        let mut machine = self.machine();
+        match admission {
+            Admission::Within(limit) if machine.waiting() + bodies.len() > limit => Err(RevokeError::Busy),
+            _ => self.originate(&mut machine, bodies, StatementClass::VerdictInvalidation),
+        }
     }
 
-    /// Submits a statement and waits for its commit. `false`: it was not committed in time.
-    pub(crate) async fn submit_and_wait(&self, body: StatementBody) -> Result<bool, RevokeError> {
-        let mut submitted = self.submit(body)?;
-        let deadline = Instant::now() + COMMIT_WAIT;
-        Ok(submitted.wait(deadline, |progress| progress.committed).await.committed)
+    /// Invalidates a token's verdicts and provider response on all nodes, even if the commit queue is full.
+    pub(crate) fn invalidate_token(&self, name: EntryName) -> Result<SubmittedStatement, RevokeError> {
+        match self.submit(vec![StatementBody::KeyInvalidation(name)], Admission::WhileRoom) {
+            Err(RevokeError::Busy) => Ok(self.invalidate_whole_channel(&name)),
+            statements => statements?.pop().ok_or(RevokeError::Busy),
+        }
     }
 
-    /// Fails early if [`Node::submit_all`] has no room for `count` revocations, before the caller does any work.
+    /// Fails early if [`Admission::WhileRoom`] would reject `count` revocations, before the caller does any work.
     pub(crate) fn check_room(&self, count: usize) -> Result<(), RevokeError> {
         if self.machine().has_room(count) {
             Ok(())
@@ -191,34 +250,7 @@ impl Node {
         }
     }
 
-    /// Submits several statements in this order, all or none. Otherwise as [`Node::submit`].
-    pub(crate) fn submit_all(&self, bodies: Vec<StatementBody>) -> Result<Vec<SubmittedStatement>, RevokeError> {
-        if self.is_shutting_down() {
-            Err(RevokeError::ShutDown)
-        } else {
-            self.submit_to(&mut self.machine(), bodies)
-        }
-    }
-
-    /// Like [`Node::submit_all`], but fails if more than `max_pending` revocations would be uncommitted. This leaves
-    /// room for other callers.
-    pub(crate) fn submit_within(
-        &self,
-        bodies: Vec<StatementBody>,
-        max_pending: usize,
-    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
-        if self.is_shutting_down() {
-            return Err(RevokeError::ShutDown);
-        }
-        let mut machine = self.machine();
-        if machine.waiting() + bodies.len() > max_pending {
-            Err(RevokeError::Busy)
-        } else {
-            self.submit_to(&mut machine, bodies)
-        }
-    }
-
-    /// Whether [`Node::submit_within`] would accept `count` more statements.
+    /// Whether [`Admission::Within`] would accept `count` more statements.
     pub(crate) fn has_room(&self, count: usize, max_pending: usize) -> bool {
         self.machine().waiting() + count <= max_pending
     }
@@ -243,33 +275,20 @@ impl Node {
                 Deduplication::Pending(pending)
             });
         }
-        let submitted = self
-            .submit_to(&mut machine, vec![StatementBody::Revocation(revocation)])?
-            .pop();
+        let bodies = vec![StatementBody::Revocation(revocation)];
+        let submitted = self.originate(&mut machine, bodies, StatementClass::Revocation)?.pop();
         submitted.map(Deduplication::Submitted).ok_or(RevokeError::Busy)
     }
 
-    /// Registers a write to the database behind a cache. A shutdown waits for the write's invalidations.
-    pub(crate) fn begin_writing(self: &Arc<Self>) -> Result<WriteGuard, RevokeError> {
+    /// Registers a write to a cache. A shutdown waits for its invalidations. `None`: the node is shutting down.
+    pub(crate) fn begin_writing(self: &Arc<Self>) -> Option<WriteGuard> {
         // Count the write before checking for a shutdown, so that the driver cannot end without seeing it.
         self.statements.running_writes.fetch_add(1, Ordering::AcqRel);
         let guard = WriteGuard(Arc::clone(self));
-        if self.is_shutting_down() {
-            Err(RevokeError::ShutDown)
-        } else {
-            Ok(guard)
-        }
+        (!self.is_shutting_down()).then_some(guard)
     }
 
-    fn submit_to(
-        &self,
-        machine: &mut NodeMachine,
-        bodies: Vec<StatementBody>,
-    ) -> Result<Vec<SubmittedStatement>, RevokeError> {
-        self.submit_as(machine, bodies, StatementClass::VerdictInvalidation)
-    }
-
-    fn submit_as(
+    fn originate(
         &self,
         machine: &mut NodeMachine,
         bodies: Vec<StatementBody>,
@@ -370,7 +389,7 @@ impl WriteGuard {
     /// the driver has ended, so the other nodes do not learn of it.
     pub(crate) fn invalidate(&self, body: StatementBody) -> Option<SubmittedStatement> {
         let node = &*self.0;
-        let submitted = node.submit_as(&mut node.machine(), vec![body], StatementClass::DataInvalidation);
+        let submitted = node.originate(&mut node.machine(), vec![body], StatementClass::DataInvalidation);
         submitted.ok()?.pop()
     }
 }
@@ -378,6 +397,9 @@ impl WriteGuard {
 impl Drop for WriteGuard {
     fn drop(&mut self) {
         self.0.statements.running_writes.fetch_sub(1, Ordering::AcqRel);
+        if self.0.is_shutting_down() {
+            self.0.statements.wake.notify_one();
+        }
     }
 }
 

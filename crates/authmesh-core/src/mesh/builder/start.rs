@@ -16,13 +16,13 @@ use authmesh_proto::wire;
 use super::issuers::Providers;
 use super::{Builder, MeshSettings, NodeSettings, VerifierSettings};
 use crate::base::error::BuildError;
-use crate::base::keyring;
+use crate::base::{keyring, limits};
 use crate::cluster::cache::{Caches, keep_publishing_namespaces};
 use crate::cluster::capacity::{CacheMemory, resize_to_container};
 use crate::cluster::l1::Pool;
 use crate::cluster::node::{
-    Adapters, Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_probing_l2,
-    keep_publishing_stats, keep_reporting, reencrypt_on_key_change,
+    Adapters, Codec, Driver, Node, NodeParts, Ports, SnapshotState, gossip_node, keep_publishing_stats, keep_reporting,
+    reencrypt_on_key_change,
 };
 use crate::cluster::snapshot::{FormerIdentity, Snapshot};
 use crate::memory;
@@ -30,7 +30,7 @@ use crate::mesh::cleanup::keep_clean;
 use crate::mesh::handle::{AuthMesh, Inner};
 use crate::mesh::observer::{Observer, ObserverResponder};
 use crate::mesh::review::keep_reviewing_problems;
-use crate::ports::{BoxFuture, Clock, Entropy, Gossip, GossipStream, KeyStore};
+use crate::ports::{BoxFuture, Clock, Entropy, Gossip, GossipStream, KeyStore, Store};
 use crate::revoke::follow::OnDemand;
 use crate::revoke::revoker::Revoker;
 use crate::revoke::sign_out::{CallLimits, ProviderComparison, SignOutProvider, SignOuts, announce_providers};
@@ -194,12 +194,6 @@ impl Builder {
             logout_keys,
             ..
         } = &self.verifier;
-        if issuers.is_empty() && upstreams.is_empty() && templates.is_empty() {
-            return Err(BuildError::new(
-                "issuers",
-                "none is configured, so no token could be accepted. Add an issuer",
-            ));
-        }
         for (issuer, _, rules) in upstreams {
             rules.check(issuer)?;
         }
@@ -233,10 +227,13 @@ impl Builder {
             .chain(templates.iter().map(|(.., rules)| rules))
             .chain(upstreams.iter().map(|(.., rules)| &rules.tokens))
             .map(|rules| rules.max_token_lifetime)
-            .max()
-            .unwrap_or_default();
-        let max_token_lifetime = self.max_token_lifetime.unwrap_or(longest);
-        if max_token_lifetime < longest {
+            .max();
+        // A node without issuers announces the usual limit, because a lower one would bind nodes that join later.
+        let max_token_lifetime = self
+            .max_token_lifetime
+            .or(longest)
+            .unwrap_or(limits::DEFAULT_TOKEN_LIFETIME);
+        if let Some(longest) = longest.filter(|longest| max_token_lifetime < *longest) {
             let problem = format!("is shorter than {longest:?}, the token lifetime that an issuer's rules accept");
             return Err(BuildError::new("max_token_lifetime", problem));
         }
@@ -247,7 +244,7 @@ impl Builder {
 impl NodeSettings {
     fn build(
         self,
-        ports: Ports,
+        (ports, store): (Ports, Arc<dyn Store>),
         codec: Codec,
         caches: &Arc<Caches>,
         sign_outs: &BTreeMap<String, Arc<dyn SignOutProvider>>,
@@ -263,6 +260,7 @@ impl NodeSettings {
             address: self.address,
             announcements: [&providers[..], &FEATURES].concat(),
             ports,
+            store,
             codec,
             log_reader: self.log_reader,
             revocation_cap: self.max_revocations,
@@ -353,9 +351,9 @@ fn build_ports(
     clock: &Arc<dyn Clock>,
     entropy: &Arc<dyn Entropy>,
     entry_pool: &Arc<Pool>,
-) -> Ports {
+) -> (Ports, Arc<dyn Store>) {
     let has_redis = adapters.is_some();
-    let adapters = adapters.unwrap_or_else(|| {
+    let (log, bus, store, members) = adapters.unwrap_or_else(|| {
         let entry_pool = Arc::clone(entry_pool);
         // Without Redis, L2 is in this process. It only has to keep the values that a full L1 rejects. Its limit
         // is a quarter of L1's current limit, so it shrinks with L1 when the container is low on memory.
@@ -364,7 +362,8 @@ fn build_ports(
         // The same adapter serves as the log, pub/sub, L2 and the member list.
         (local.clone() as _, local.clone() as _, local.clone() as _, local as _)
     });
-    Ports::new(adapters, Arc::clone(clock), Arc::clone(entropy), has_redis)
+    let ports = Ports::new(log, bus, members, Arc::clone(clock), Arc::clone(entropy), has_redis);
+    (ports, store)
 }
 
 fn warn_of_unknown_cluster_size() {
@@ -392,7 +391,10 @@ fn spawn_node_tasks(verifier: &Verifier, gossip: Option<GossipStream>, refusal_l
     node.reports.set_refusal_log_rate(refusal_logs_per_minute);
     node.tasks.spawn(keep_reviewing_problems(Arc::clone(state)));
     node.tasks.spawn(keep_reporting(Arc::clone(node)));
-    node.tasks.spawn(keep_probing_l2(Arc::clone(node)));
+    let prober = Arc::clone(node);
+    let probe = async move { prober.l2.keep_probing().await };
+    node.tasks
+        .spawn(node.tasks.shutdown.clone().run_until_cancelled_owned(probe));
     node.tasks.spawn(reencrypt_on_key_change(Arc::clone(node)));
 }
 

@@ -20,7 +20,8 @@ use crate::base::error::{BuildError, RevokeError, VerifyError};
 use crate::base::limits;
 use crate::base::reports::{ChangeReport, Topic};
 use crate::cluster::cache::{self, Cache, Namespace};
-use crate::cluster::node::{COMMIT_WAIT, Member, Node};
+use crate::cluster::node::{Admission, COMMIT_WAIT, Member, Node};
+use crate::cluster::pace::Turn;
 use crate::mesh::cleanup::{CleanupCounts, clean};
 use crate::mesh::observer::{ConsistencyReport, ObserveError, ObserveOptions, Observer};
 use crate::ports::{BoxFuture, PortError};
@@ -61,10 +62,15 @@ pub(crate) struct Inner {
     pub(crate) files: WatchedFiles,
 }
 
-/// Pauses, for longer if calls queue up at Redis, and then waits until the node has handled every event that is ready.
-/// Returns how long that took after the pause.
-pub async fn await_spare_time(mesh: &AuthMesh) -> Duration {
-    mesh.0.shared.node.await_spare_time().await
+/// The turn of a cache write, if one is free.
+#[must_use]
+pub fn try_take_turn(mesh: &AuthMesh) -> Option<Turn> {
+    mesh.0.shared.node.pace.turns.try_take()
+}
+
+/// Waits for the turn of a cache write. Poll the future until it ends, or drop it. Cancel safe.
+pub async fn await_turn(mesh: &AuthMesh) -> Option<Turn> {
+    mesh.0.shared.node.await_turn().await
 }
 
 impl AuthMesh {
@@ -436,7 +442,7 @@ impl AuthMesh {
 
     /// The statements are in effect on this node at once. The future says whether all were committed in time.
     fn submit(&self, bodies: Vec<StatementBody>) -> Result<impl Future<Output = bool> + use<>, RevokeError> {
-        let statements = self.node().submit_all(bodies)?;
+        let statements = self.node().submit(bodies, Admission::WhileRoom)?;
         let deadline = tokio::time::Instant::now() + COMMIT_WAIT;
         Ok(async move {
             let mut are_committed = true;

@@ -13,7 +13,7 @@ use super::submission::{self, SubmittedOrder};
 use super::{Confirmer, DatedReceipt, Receipt, RevocationRequest, Revoker};
 use crate::base::error::{BatchError, RevokeError};
 use crate::base::reports::ChangeReport;
-use crate::cluster::node::{COMMIT_WAIT, CommitProgress};
+use crate::cluster::node::{Admission, COMMIT_WAIT, CommitProgress};
 use crate::ports::BoxFuture;
 
 /// The target time for committing one portion. A single revocation may be delayed by this long.
@@ -285,8 +285,10 @@ where
         while !node.has_room(statements, MAX_UNCOMMITTED) && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        let submitted = submission::submit(node, orders, |bodies| node.submit_within(bodies, MAX_UNCOMMITTED))
-            .map_err(|error| BatchError { at: None, error })?;
+        let submitted = submission::submit(node, orders, |bodies| {
+            node.submit(bodies, Admission::Within(MAX_UNCOMMITTED))
+        })
+        .map_err(|error| BatchError { at: None, error })?;
 
         let count = submitted.len();
         self.portion.drain(..count);

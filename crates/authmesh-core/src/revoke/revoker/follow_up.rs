@@ -21,7 +21,7 @@ use tokio::time::{Instant, sleep};
 use super::RevocationId;
 use super::bulk::{MAX_BATCH_SIZE, MAX_UNCOMMITTED};
 use crate::base::error::RevokeError;
-use crate::cluster::node::Node;
+use crate::cluster::node::{Admission, Node};
 
 /// Takes the place of the issuer in the scopes of reminders. Also the author (`by`) of every reminder.
 const REMINDER_NAME: &str = "authmesh:follow-up";
@@ -163,10 +163,8 @@ fn build_follow_up(table: &RevocationTable, reminder: &Revocation) -> Option<Rev
 
 fn submit(node: &Node, follow_ups: &[Revocation]) -> Result<(), RevokeError> {
     for batch in follow_ups.chunks(MAX_BATCH_SIZE) {
-        node.submit_within(
-            batch.iter().cloned().map(StatementBody::Revocation).collect(),
-            MAX_UNCOMMITTED,
-        )?;
+        let bodies = batch.iter().cloned().map(StatementBody::Revocation).collect();
+        node.submit(bodies, Admission::Within(MAX_UNCOMMITTED))?;
         for revocation in batch {
             tracing::info!(
                 target: "authmesh::audit",

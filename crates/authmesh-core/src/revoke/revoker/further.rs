@@ -11,7 +11,7 @@ use super::submission::{self, SubmittedOrder};
 use super::{Confirm, DatedReceipt, RevocationRequest, Revoker, Wait};
 use crate::base::error::RevokeError;
 use crate::base::limits::{FURTHER_REVOCATIONS_PERCENT, MAX_WAITING_FOR_FURTHER_REVOCATIONS};
-use crate::cluster::node::COMMIT_WAIT;
+use crate::cluster::node::{Admission, COMMIT_WAIT};
 
 /// A sign-out waits behind at most this many further revocations of one call.
 const PORTION: usize = 64;
@@ -92,7 +92,7 @@ impl Revoker {
         self.check_spare_table_room(&order.revocations)?;
 
         let node = self.node();
-        let submit_all = |bodies| node.submit_within(bodies, MAX_WAITING_FOR_FURTHER_REVOCATIONS);
+        let submit_all = |bodies| node.submit(bodies, Admission::Within(MAX_WAITING_FOR_FURTHER_REVOCATIONS));
         let mut submitted = submission::submit(node, vec![order], submit_all)?;
         submitted.pop().ok_or(RevokeError::Busy)
     }

@@ -38,10 +38,11 @@ use crate::base::error::{BatchError, RevokeError};
 use crate::base::limits;
 use crate::base::reports::without_tokens;
 use crate::base::telemetry::{Empty, record_failure, span};
-use crate::cluster::node::{CommitProgress, Deduplication, Node};
+use crate::cluster::node::{Admission, CommitProgress, Deduplication, Node};
 use crate::ports::BoxFuture;
 use crate::verify::verifier::{Verifier, VerifierState};
 
+pub use crate::cluster::node::CommitState;
 use bulk::Pace;
 pub use bulk::{BulkProgress, BulkRevocation};
 pub use collapse::API_KEYS_SUFFIX;
@@ -196,31 +197,6 @@ fn deserialize_scope<'de, D: Deserializer<'de>>(deserializer: D) -> Result<&'sta
     Ok(kind.map_or("unknown", ScopeKind::as_str))
 }
 
-/// Whether every coherent node is guaranteed to have a revocation within one lease.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
-pub enum CommitState {
-    /// This node has read the revocation from the log while the other members considered this node alive, or every
-    /// member in its view has applied the revocation. A node without Redis has also written the revocation to its
-    /// snapshot, unless [`AuthMesh::loses_revocations_on_restart`](crate::AuthMesh::loses_revocations_on_restart) is
-    /// true.
-    Committed,
-    /// The revocation is in effect on this node, which keeps trying to commit it and never rolls it back.
-    Unconfirmed,
-}
-
-impl CommitState {
-    /// The state in lower case, as in JSON.
-    #[must_use]
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Committed => "committed",
-            Self::Unconfirmed => "unconfirmed",
-        }
-    }
-}
-
 /// A pending revocation. `.await` executes it.
 ///
 /// Cancel safety: once the revocation is in effect on this node, it is committed even if the future is dropped. A
@@ -302,7 +278,7 @@ impl<'a> PendingRevocation<'a> {
         let node = self.revoker.node();
         node.check_room(1)?;
         let order = self.order.prepare(self.revoker, &mut NewClaims::default()).await?;
-        let mut submitted = submission::submit(node, vec![order], |bodies| node.submit_all(bodies))?;
+        let mut submitted = submission::submit(node, vec![order], |bodies| node.submit(bodies, Admission::WhileRoom))?;
         let order = submitted.pop().ok_or(RevokeError::Busy)?;
         Ok(order.into_receipt(node, &self.wait).await.receipt)
     }
@@ -391,7 +367,8 @@ impl<'a> RevocationBatch<'a> {
             orders.push(order.map_err(|error| BatchError { at: Some(index), error })?);
         }
         let node = self.revoker.node();
-        let submitted = submission::submit(node, orders, |bodies| node.submit_all(bodies)).map_err(batch_error)?;
+        let submitted = submission::submit(node, orders, |bodies| node.submit(bodies, Admission::WhileRoom))
+            .map_err(batch_error)?;
         Ok(submission::into_receipts(submitted, node, &self.wait).await)
     }
 }

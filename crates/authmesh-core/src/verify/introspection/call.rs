@@ -75,7 +75,7 @@ impl From<ProviderError> for VerifyError {
 impl From<CacheError<ProviderError>> for ProviderError {
     fn from(error: CacheError<ProviderError>) -> Self {
         match error {
-            CacheError::Load(error) => error,
+            CacheError::Load(error) => Arc::unwrap_or_clone(error),
             error => Self::could_not_ask(error.to_string()),
         }
     }
@@ -346,7 +346,7 @@ impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
         if let Err(ProviderError::Inactive) = response {
             self.cache_as_inactive(self.was_active());
         }
-        let response = response.map_err(CacheError::Load)?;
+        let response = response.map_err(|error| CacheError::Load(Arc::new(error)))?;
         self.upstream.inactive.remove(&self.name);
         let lifetime = response.lifetime(&self.upstream.rules);
         let stale_for = response.max_stale_age(&self.upstream.rules).saturating_sub(lifetime);

@@ -26,7 +26,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use authmesh_proto::ident::{EntryName, ScopeId};
-use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::{Now, Unix};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -224,7 +223,7 @@ impl Upstream {
     /// Invalidates an inactive token on all nodes.
     pub(crate) fn invalidate_everywhere(&self, node: &Node, name: EntryName) {
         self.responses.forget(&name);
-        if node.submit(StatementBody::KeyInvalidation(name)).is_err() {
+        if node.invalidate_token(name).is_err() {
             // The invalidation cannot be sent to the other nodes, but must take effect on this one.
             node.validity.invalidations.invalidate_entry(&name);
         }

@@ -11,10 +11,12 @@ use authmesh_proto::clocks::{Clocks, IssuerOffset, TOLERANCE_SECS};
 use authmesh_proto::ident::EntryName;
 use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::time::{Now, Unix};
+use authmesh_proto::write::StoreReply;
 use serde_json::{Map, Value};
 
 use super::Issuer;
 use crate::base::problems::{Review, kinds};
+use crate::cluster::l2::NewRecord;
 use crate::cluster::node::Node;
 use crate::ports::KeyFetch;
 use crate::verify::claims;
@@ -114,21 +116,21 @@ impl Issuer {
         // Both times are rounded down, so their difference can be a second too large.
         let ahead_secs = date.wrapping_sub(redis_time + 1).cast_signed();
         let name = self.offset_name(node);
-        let store = &node.ports.store;
         let codec = &node.codec;
-        let previous = node.read_l2(name).await?;
+        let previous = node.l2.read(name).await?;
         let ttl = self.machine.lock().policy().max_trust_age;
         let place = previous.head?.place();
         let expires = redis_time.saturating_add(ttl.as_secs());
         let sealed = IssuerOffset { ahead_secs }.seal(&codec.sealer(), &name, place, expires, codec.nonce());
-        let call = store.insert_if_absent(name, sealed.encode(), previous.value, ttl);
-        node.call_l2("insert", name, call).await.map(drop)
+        let bytes = sealed.encode();
+        let reply = node.l2.overwrite(name, previous.value, NewRecord { bytes, ttl }).await;
+        (reply != StoreReply::Failed).then_some(())
     }
 
     /// Learns the issuer's clock from the offset that another node has stored.
     pub(super) async fn load_clock(&self, node: &Node) -> Option<()> {
         let name = self.offset_name(node);
-        let read = node.read_l2(name).await?;
+        let read = node.l2.read(name).await?;
         let stored = Stored::decode(&read.value?).ok()?;
         let Content::Record { expires, sealed } = stored.content else {
             return None;

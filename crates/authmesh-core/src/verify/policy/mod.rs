@@ -133,7 +133,7 @@ impl Rules {
             algorithms: AlgorithmSet::ALL,
             types: Vec::new(),
             leeway: Duration::from_secs(30),
-            max_token_lifetime: Duration::from_secs(86_400),
+            max_token_lifetime: limits::DEFAULT_TOKEN_LIFETIME,
             required_claims: Vec::new(),
             opaque: false,
             opaque_prefix: None,
@@ -440,12 +440,6 @@ impl CompiledPolicy {
 }
 
 fn check(policy: &Policy) -> Result<(), BuildError> {
-    if policy.issuers.is_empty() {
-        return Err(BuildError::new(
-            "issuers",
-            "a policy without issuers accepts no token; add one",
-        ));
-    }
     policy.dpop.check()?;
     if !(256..=1 << 20).contains(&policy.max_token_bytes) {
         return Err(BuildError::new("max_token_bytes", "must be 256 bytes to 1 MiB"));

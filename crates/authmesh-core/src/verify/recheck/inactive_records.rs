@@ -254,11 +254,8 @@ impl InactiveRecords {
             self.invalidate_everywhere(copy);
             return Some(());
         }
-        let store = &self.node.ports.store;
-        let delete = true;
         let name = self.node.codec.namer.entry(INACTIVE_NAMESPACE, &digest);
-        let take = store.counter(name, delete);
-        if is_set_again(self.node.call_l2("store", name, take).await?) {
+        if is_set_again(self.node.l2.take_own_counter(name).await.ok()?) {
             let restored = InactiveRecord {
                 set_at: self.node.monotonic_now(),
                 state: RecordState::Unshared,
@@ -285,10 +282,7 @@ impl InactiveRecords {
     /// The outer `None` means that Redis did not respond.
     async fn read(&self, namespace: &str, digest: &[u8; 32]) -> Option<Option<i64>> {
         let name = self.node.codec.namer.entry(namespace, digest);
-        let delete = false;
-        self.node
-            .call_l2_if_responsive("read", name, self.node.ports.store.counter(name, delete))
-            .await
+        self.node.l2.read_counter(name.into()).await.ok()
     }
 
     /// Returns the counter's new value, and whether this call created the counter.
@@ -298,9 +292,7 @@ impl InactiveRecords {
         let amount = 1 + i64::from(u32::from_ne_bytes(node.random()));
         let ttl = Duration::from_secs(expires_at.saturating_sub(self.issuer_time()).max(1));
         let name = node.codec.namer.entry(namespace, digest);
-        let value = node
-            .call_l2("store", name, node.ports.store.increment(name, amount, ttl))
-            .await?;
+        let value = node.l2.increment_own(name, amount, ttl).await?;
         Some((value, value == amount))
     }
 

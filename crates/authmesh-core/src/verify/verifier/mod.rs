@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::ScopeKind;
 use authmesh_proto::revocations::TokenScopes;
-use authmesh_proto::statement::StatementBody;
 use authmesh_proto::time::Now;
 
 use crate::base::error::{BuildError, RevokeError, VerifyError};
@@ -91,6 +90,11 @@ pub(crate) const VERDICT_NAMESPACE: &str = "authmesh/verdict";
 
 impl Verifier {
     pub(crate) fn new(shared: Arc<VerifierState>, mut policy: Policy) -> Result<Self, BuildError> {
+        // A node that only caches data has no issuers at all.
+        if policy.issuers.is_empty() && !(shared.issuer_urls().is_empty() && shared.templates.is_empty()) {
+            let problem = "a policy without issuers accepts no token; add one";
+            return Err(BuildError::new("issuers", problem));
+        }
         let unknown = policy
             .issuers
             .keys()
@@ -334,7 +338,7 @@ impl Verifier {
             (_, Some(rechecker)) => rechecker.upstream.entry_name(token),
             _ => node.codec.namer.entry(VERDICT_NAMESPACE, token),
         };
-        node.submit_and_wait(StatementBody::KeyInvalidation(name)).await
+        Ok(node.invalidate_token(name)?.await_commit().await)
     }
 }
 

@@ -14,7 +14,8 @@ use super::*;
 
 const MAX_TAGS: usize = 16;
 const MAX_BYTES: usize = 256 * 1024;
-const MAX_WRITE_KEYS: usize = 64;
+/// More than one round of turns covers.
+const MANY_WRITE_KEYS: usize = 65;
 const MAX_WRITE_TAGS: usize = 64;
 const MAX_LOAD_KEYS: usize = 256;
 const MAX_INVALIDATED_TAGS: usize = 2;
@@ -89,7 +90,7 @@ fn values() -> impl Strategy<Value = Value> {
 }
 
 fn calls() -> impl Strategy<Value = Call> {
-    let distinct_keys = prop_oneof![2 => 0..3_usize, 1 => MAX_WRITE_KEYS..=MAX_WRITE_KEYS + 1];
+    let distinct_keys = prop_oneof![2 => 0..3_usize, 1 => Just(MANY_WRITE_KEYS)];
     let other_keys = prop_oneof![20 => Just(0), 1 => MAX_LOAD_KEYS - 1..=MAX_LOAD_KEYS];
     let rows = prop::array::uniform3(prop::option::weighted(0.8, values()));
     let pages = (other_keys, prop::collection::vec(0..KEYS.len(), 0..6), rows);
@@ -188,11 +189,7 @@ impl Model {
                 self.values.remove(&(key, Holder::Node(node)));
                 self.store(node, key, value);
             }
-            Call::Remove
-            | Call::Write {
-                distinct_keys: 1..=MAX_WRITE_KEYS,
-                ..
-            } => self.remove(key),
+            Call::Remove | Call::Write { distinct_keys: 1.., .. } => self.remove(key),
             Call::Write { .. } => return Outcome::Refused,
             Call::WriteTagged { has_key, tags } => {
                 if tags.len() > MAX_WRITE_TAGS || (tags.is_empty() && !has_key) {
@@ -259,19 +256,19 @@ async fn execute(Peer { cache, .. }: &Peer<Option<String>>, key: &str, call: &Ca
                 .await
                 .ok()?,
         ),
-        Call::Remove => Outcome::Done(cache.remove(key).await.ok()?),
+        Call::Remove => Outcome::Done(cache.remove(key).await.ok()?.is_committed()),
         Call::Write { distinct_keys, copies } => {
             // The key that matters comes last.
             let keys = (1..=*distinct_keys).rev().flat_map(|n| vec![key.repeat(n); *copies]);
-            Outcome::Done(cache.write(keys, || async {}).await.ok()?.committed)
+            Outcome::Done(cache.write(keys, no_change).await.ok()?.committed)
         }
         Call::WriteTagged { has_key, tags } => {
             let repeated_tags = tags.clone().chain(tags.clone()).map(|tag| tag.to_string());
-            let written = cache.write_tagged(has_key.then(|| key.to_owned()), repeated_tags, || async {});
+            let written = cache.write_tagged(has_key.then(|| key.to_owned()), repeated_tags, no_change);
             Outcome::Done(written.await.ok()?.committed)
         }
-        Call::InvalidateTag(tag) => Outcome::Done(cache.invalidate_tag(&tag.to_string()).await.ok()?),
-        Call::Clear => Outcome::Done(cache.clear().await.ok()?),
+        Call::InvalidateTag(tag) => Outcome::Done(cache.invalidate_tag(&tag.to_string()).await.ok()?.is_committed()),
+        Call::Clear => Outcome::Done(cache.clear().await.ok()?.is_committed()),
         Call::Expire => {
             pass(LIFETIME).await;
             Outcome::Done(true)

@@ -53,7 +53,7 @@ impl Winner {
         scope.is_none() || scope == self.tag
     }
 
-    fn allows(&self, node: usize, result: &Result<bool, CacheError<()>>, began: Instant) -> bool {
+    fn allows(&self, node: usize, result: &Result<bool, CacheError>, began: Instant) -> bool {
         let now = Instant::now();
         let read_at = self.invalidated_at.map(|times| times[node]);
         let is_proven = read_at.flatten().is_some_and(|at| at <= began);
@@ -115,7 +115,7 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
                 }
             }
             Step::Remove => {
-                assert!(cache.remove(CLAIMED_KEYS[key]).await.unwrap());
+                assert!(cache.remove(CLAIMED_KEYS[key]).await.unwrap().is_committed());
                 winners[key] = None;
             }
             Step::Invalidate(scope) => {
@@ -123,7 +123,7 @@ async fn check(transport: Transport, lag: Duration, steps: Vec<(usize, usize, St
                     Some(tag) => cache.invalidate_tag(tag).await,
                     None => cache.clear().await,
                 };
-                assert!(is_committed.unwrap());
+                assert!(is_committed.unwrap().is_committed());
 
                 for winner in winners.iter_mut().flatten().filter(|winner| winner.depends_on(scope)) {
                     let times = winner.invalidated_at.get_or_insert_default();

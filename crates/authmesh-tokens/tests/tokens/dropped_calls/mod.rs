@@ -266,6 +266,7 @@ async fn cache_write() {
         let write = async move || {
             sleep(LATENCY).await;
             written.store(2, Ordering::SeqCst);
+            Ok::<_, ()>(())
         };
         dropper.run(it.cache(0).write(["key"], write)).await;
         [

@@ -135,7 +135,7 @@ async fn a_namespace_without_l2_stays_on_its_node() {
     assert_eq!(private(&b).get("key").await, None);
     assert_eq!(load(&private(&b), "key", "two").await, "two");
     // Drops still reach every node.
-    assert!(private(&b).remove("key").await.unwrap());
+    assert!(private(&b).remove("key").await.unwrap().is_committed());
     assert_eq!(private(&b).get("key").await, None);
 }
 
@@ -202,7 +202,7 @@ async fn waiters_share_one_load_and_its_error() {
                 }
                 Err(error) => {
                     assert!(fails);
-                    assert_eq!(error, CacheError::Load("no database"));
+                    assert_eq!(error, CacheError::Load("no database".into()));
                 }
             }
         }
@@ -237,7 +237,7 @@ async fn a_load_error_of_another_type_becomes_no_answer() {
     let second = cache.get_or_load("key", || ready(Err::<String, &str>("not run")));
     let (second, ()) = tokio::join!(with_deadline("the second", second), async { release.notify_one() });
     let first = with_deadline("the first", first).await.unwrap();
-    assert_eq!(first.unwrap_err(), CacheError::Load(7));
+    assert_eq!(first.unwrap_err(), CacheError::Load(Arc::new(7)));
     assert_eq!(second.unwrap_err(), CacheError::NoAnswer);
 }
 
@@ -313,7 +313,7 @@ async fn insert_if_absent_is_won_once() {
             assert_eq!(*users(mesh).get(&key).await.unwrap(), format!("value-{winner}"));
         }
     }
-    assert!(users(&a).remove("key-0").await.unwrap());
+    assert!(users(&a).remove("key-0").await.unwrap().is_committed());
     eventually("it is gone", || async { !users(&b).exists("key-0").await }).await;
     assert!(users(&b).insert_if_absent("key-0", "again".to_owned()).await.unwrap());
 }
@@ -348,11 +348,11 @@ async fn clear_and_tags_invalidate_their_entries_in_one_statement() {
         fill(if n % 2 == 0 { "even" } else { "odd" }, format!("key-{n}")).await;
     }
     let made = a.stats().counts.statements_made;
-    assert!(users(&a).invalidate_tag("even").await.unwrap());
+    assert!(users(&a).invalidate_tag("even").await.unwrap().is_committed());
     for n in 0..200 {
         assert_eq!(users(&a).exists(format!("key-{n}")).await, n % 2 == 1, "key-{n}");
     }
-    assert!(users(&a).clear().await.unwrap());
+    assert!(users(&a).clear().await.unwrap().is_committed());
     assert_eq!(a.stats().counts.statements_made - made, 2);
     for mesh in [&a, &b] {
         eventually("it is applied", || async {
@@ -366,7 +366,7 @@ async fn clear_and_tags_invalidate_their_entries_in_one_statement() {
     assert_eq!(*teams.get("key").await.unwrap(), "kept");
     fill("", "key".into()).await;
     fill("other", "key-2".into()).await;
-    assert!(users(&a).invalidate_tag("").await.unwrap());
+    assert!(users(&a).invalidate_tag("").await.unwrap().is_committed());
     assert!(!users(&a).exists("key").await);
     assert!(users(&a).exists("key-2").await);
 }
@@ -416,12 +416,12 @@ async fn an_invalidated_value_in_l2_is_replaced() {
     let b = node(&cluster).await;
     load(&users(&a), "key", "old").await;
     eventually("the old one is shared", || async { users(&b).exists("key").await }).await;
-    assert!(users(&a).clear().await.unwrap());
+    assert!(users(&a).clear().await.unwrap().is_committed());
     assert_eq!(load(&users(&a), "key", "new").await, "new");
     until_value(&users(&b), "key", "new").await;
     assert_eq!(loads(&b), 0);
 
-    assert!(users(&b).clear().await.unwrap());
+    assert!(users(&b).clear().await.unwrap().is_committed());
     assert!(users(&b).insert_if_absent("key", "third".to_owned()).await.unwrap());
     assert!(!users(&b).insert_if_absent("key", "fourth".to_owned()).await.unwrap());
     until_value(&users(&a), "key", "third").await;

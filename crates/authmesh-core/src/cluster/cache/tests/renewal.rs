@@ -18,7 +18,7 @@ async fn an_idle_entry_survives_more_writes_than_the_history_holds() {
         .get_or_load("changed", || ready(Ok::<_, ()>(tagged)))
         .await
         .unwrap();
-    assert!(cache.invalidate_tag("team").await.unwrap());
+    assert!(cache.invalidate_tag("team").await.unwrap().is_committed());
 
     let invalidations = &mesh.node().validity.invalidations;
     for number in 1..=6 * NAMES_PER_RENEWAL {

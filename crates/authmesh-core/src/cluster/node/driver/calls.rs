@@ -21,7 +21,7 @@ const MAX_ENTRIES_PER_READ: usize = 512;
 pub(super) async fn execute_call(node: &Node, call: Call) -> Option<CallResult> {
     match call {
         Call::Heads => read_heads(node).await,
-        Call::Log(channel, from) => read_log(node, channel, from).await.map(CallResult::Log),
+        Call::Log(channel, from) => node.read_log(channel, from).await.map(CallResult::Log),
         Call::History(channel, until) => read_history(node, channel, until).await,
         Call::Table(channel, digests) => {
             let digests = digests.map(|digests| *digests);
@@ -80,13 +80,12 @@ async fn flush_l2(node: &Node, channel: ChannelId, nonce: Nonce) -> Option<CallR
     let sent_at = Instant::now();
     match try_call_redis(node, "commit", node.ports.log.flush_l2(channel, nonce)).await {
         Ok(()) => {
-            node.commit_outages.end(channel);
-            node.l2_outages.record_success(channel, sent_at);
+            node.l2.health.record_commit(channel, sent_at);
             node.reports.record_commit_success(id);
             Some(CallResult::Done)
         }
         Err(error) => {
-            node.commit_outages.record_failure(channel, sent_at);
+            node.l2.health.record_commit_failure(channel, sent_at);
             record_commit_failure(node, id, error);
             None
         }
@@ -141,27 +140,24 @@ async fn read_heads(node: &Node) -> Option<CallResult> {
         })
     };
     let result = try_call_redis(node, "heads", Box::pin(call)).await;
-    let last_error = std::mem::replace(&mut *node.ports.log_error.lock(), result.as_ref().err().cloned());
-    let heads = result.ok();
-    if heads.is_some() {
-        node.l2_outages.record_success_everywhere(sent_at);
-        if last_error.is_some() {
-            node.commit_outages.end_all();
-        }
-    } else {
-        node.l2_outages.request_probes();
+    match &result {
+        Ok(_) => node.l2.health.record_heads(sent_at),
+        Err(error) => node.l2.health.record_heads_failure(error.clone()),
     }
-    has_response.then_some(CallResult::Heads(heads))
+    has_response.then_some(CallResult::Heads(result.ok()))
 }
 
-async fn read_log(node: &Node, channel: ChannelId, from: Position) -> Option<Slice> {
-    let slice = call_redis(node, "read", node.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
-    Some(Slice {
-        head: slice.head,
-        first: slice.first,
-        server: slice.server,
-        entries: open_entries(node, channel, slice.entries),
-    })
+impl Node {
+    /// Reads and decrypts a log's entries from a stream ID on, but only as many as one call returns.
+    pub(crate) async fn read_log(&self, channel: ChannelId, from: Position) -> Option<Slice> {
+        let slice = call_redis(self, "read", self.ports.log.read(channel, from, MAX_ENTRIES_PER_READ)).await?;
+        Some(Slice {
+            head: slice.head,
+            first: slice.first,
+            server: slice.server,
+            entries: open_entries(self, channel, slice.entries),
+        })
+    }
 }
 
 async fn read_history(node: &Node, channel: ChannelId, until: Position) -> Option<CallResult> {
@@ -199,11 +195,10 @@ async fn commit(node: &Node, statement: &Statement, is_log_only: bool) -> Option
     let sent_at = Instant::now();
     let result = try_call_redis(node, "commit", Box::pin(call)).await;
     if result.is_ok() || is_in_log {
-        node.commit_outages.end(statement.id.channel);
-        node.l2_outages.record_success(statement.id.channel, sent_at);
+        node.l2.health.record_commit(statement.id.channel, sent_at);
         node.pace.record_response(sent_at);
     } else {
-        node.commit_outages.record_failure(statement.id.channel, sent_at);
+        node.l2.health.record_commit_failure(statement.id.channel, sent_at);
     }
 
     match result {

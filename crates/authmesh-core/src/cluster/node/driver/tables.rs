@@ -27,7 +27,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
     // digest equals this node's.
     let mut root = Digest::EMPTY;
     for (bucket, digest) in known_digests.into_iter().flatten().enumerate() {
-        if table.same.contains(bucket) {
+        if table.equal_buckets.contains(bucket) {
             root = root.toggled(digest);
         }
     }
@@ -110,7 +110,7 @@ pub(super) async fn load_table(node: &Node, channel: ChannelId, known_digests: O
     Some(Table {
         head: table.head,
         revocations,
-        same: table.same,
+        equal_buckets: table.equal_buckets,
         log_only,
         forged,
         is_complete,
@@ -158,7 +158,8 @@ pub(crate) async fn compare_table(node: &Node, channel: ChannelId) -> Option<Dif
         .clock
         .redis()
         .map_or(0, |redis| redis.earliest(now.boot).min(now.wall));
-    let mut missing_in_redis = revocations.missing_from(channel, table_revocations(), table.same, now, expired_by);
+    let mut missing_in_redis =
+        revocations.missing_from(channel, table_revocations(), table.equal_buckets, now, expired_by);
     missing_in_redis.retain(|revocation| !table.has_log_only(revocation));
 
     // Each node forgets expired revocations by its own clocks.

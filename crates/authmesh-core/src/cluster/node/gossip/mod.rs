@@ -15,7 +15,6 @@ use authmesh_proto::gossip::{self, MemberInfo};
 use rand::seq::IteratorRandom as _;
 use tokio::sync::oneshot;
 
-use super::ports::split_result;
 use super::{Codec, Node};
 use crate::base::problems::kinds;
 use crate::base::telemetry::{Timing, attr_value};
@@ -159,7 +158,11 @@ pub(super) async fn exchange(node: &Node, to: &MemberInfo, request: Vec<u8>, by_
         node.sync_watch.record_poll_result(&to.origin, has_failed);
     }
 
-    let (response, error) = split_result(result);
+    let (response, error) = match result {
+        Ok(Ok(response)) => (Some(response), None),
+        Ok(Err(error)) => (None, Some(error.code())),
+        Err(_) => (None, Some("timeout")),
+    };
     let attributes = [
         ("transport", attr_value(transport)),
         ("error.type", error.and_then(attr_value)),

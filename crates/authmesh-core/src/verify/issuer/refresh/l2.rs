@@ -10,11 +10,13 @@ use authmesh_proto::ident::{EntryName, Nonce, ScopeId};
 use authmesh_proto::keys::{self, FetchRecord, FetchState, LockOutcome, SharedJwks};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, RecordError, Stored};
+use authmesh_proto::write::StoreReply;
 
 use super::super::{Issuer, ParsedJwks};
 use crate::base::reports::label_for_record_error;
 use crate::cluster::cache::scope_revocation;
-use crate::cluster::node::Node;
+use crate::cluster::l2::NewRecord;
+use crate::cluster::node::{Admission, Node};
 use crate::jose::KeySet;
 use crate::ports::StoreRead;
 
@@ -74,9 +76,9 @@ impl Issuer {
     /// Reads the fetch record, then the JWKS. In the opposite order, the fetch record could be newer than the JWKS.
     /// `has_key` checks whether a JWKS has the key that callers need.
     pub(super) async fn read_l2(&self, node: &Node, has_key: &(dyn Fn(&KeySet) -> bool + Send + Sync)) -> L2State {
-        let fetch_record = node.read_l2(self.names.fetch_record).await;
+        let fetch_record = node.l2.read(self.names.fetch_record).await;
         let jwks = match fetch_record {
-            Some(_) => node.read_l2(self.names.jwks).await,
+            Some(_) => node.l2.read(self.names.jwks).await,
             None => None,
         };
         let fetch_record = fetch_record.map_or(FetchState::Unknown, |read| self.decode_fetch_record(node, read));
@@ -189,9 +191,7 @@ impl Issuer {
             Content::Lock(nonce) => FetchState::Locked(nonce),
             Content::Record { expires, sealed } => {
                 match FetchRecord::open(&node.codec.sealer(), &self.names.fetch_record, place, expires, &sealed) {
-                    Ok(fetch_record) => {
-                        FetchState::Recorded(fetch_record.lock, fetch_record.backoff_left(expires, node.now().wall))
-                    }
+                    Ok(fetch_record) => FetchState::after(&fetch_record, expires, node.now().wall),
                     Err(error) => {
                         self.report_undecryptable(node, &error);
                         FetchState::Absent(Some(bytes))
@@ -218,7 +218,7 @@ impl Issuer {
         replaces: Option<Vec<u8>>,
         ttl: Duration,
     ) -> (LockOutcome, Option<Place>) {
-        match node.acquire_lock(self.names.fetch_record, nonce, replaces, ttl).await {
+        match node.l2.lock(self.names.fetch_record, nonce, replaces, ttl).await {
             Some(LeaseOutcome::Taken(epoch, generation)) => (LockOutcome::Taken, Some((epoch, generation))),
             Some(LeaseOutcome::Held(holder)) => (LockOutcome::Held(holder), None),
             Some(LeaseOutcome::Present) => (LockOutcome::Present, None),
@@ -232,13 +232,11 @@ impl Issuer {
     pub(super) async fn charge_budget(&self, node: &Node) -> Option<Duration> {
         let policy = *self.machine.lock().policy();
         let window = policy.unknown_kid_period.saturating_mul(policy.unknown_kid_burst);
-        let store = &node.ports.store;
-        let call = store.increment(self.names.budget, 1, window);
-        if node.call_l2("increment", self.names.budget, call).await? <= i64::from(policy.unknown_kid_burst) {
+        if node.l2.increment_own(self.names.budget, 1, window).await? <= i64::from(policy.unknown_kid_burst) {
             return None;
         }
-        let call = store.increment(self.names.over_budget, 1, policy.unknown_kid_period);
-        let attempts = node.call_l2("increment", self.names.over_budget, call).await?;
+        let period = policy.unknown_kid_period;
+        let attempts = node.l2.increment_own(self.names.over_budget, 1, period).await?;
         (attempts > 1).then_some(policy.unknown_kid_period)
     }
 
@@ -258,11 +256,10 @@ impl Issuer {
         let expires = node.now().wall.saturating_add(ttl.as_secs() + 1);
         let codec = &node.codec;
         let sealed = fetch_record.seal(&codec.sealer(), &self.names.fetch_record, place, expires, codec.nonce());
-        let call = node
-            .ports
-            .store
-            .store(self.names.fetch_record, nonce, sealed.encode(), ttl);
-        node.call_l2("store", self.names.fetch_record, call).await;
+        let bytes = sealed.encode();
+        node.l2
+            .store(self.names.fetch_record, nonce, NewRecord { bytes, ttl })
+            .await;
     }
 
     /// Announces the generation of the current JWKS if it is new. Stores the JWKS unless L2 has changed since it was
@@ -283,14 +280,15 @@ impl Issuer {
         let sealed = keys
             .shared
             .seal(&codec.sealer(), &self.names.jwks, place, expires, codec.nonce());
-        let store = &node.ports.store;
-        // Also replaces the entry if it still has the bytes that were read.
-        let call = store.insert_if_absent(self.names.jwks, sealed.encode(), stored_jwks.bytes, ttl);
-        let was_stored = node.call_l2("insert", self.names.jwks, call).await;
-        if was_stored == Some(false) {
+        let bytes = sealed.encode();
+        let reply = node
+            .l2
+            .overwrite(self.names.jwks, stored_jwks.bytes, NewRecord { bytes, ttl })
+            .await;
+        if reply == StoreReply::Refused {
             tracing::debug!(target: "authmesh::issuer::level2", issuer = &*self.url, "another node has stored a JWKS in the meantime");
         }
-        was_stored == Some(true)
+        reply == StoreReply::Stored
     }
 
     /// Whether the generation's announcement expires before a JWKS fetched now would lose its trust. A node that starts
@@ -315,8 +313,15 @@ impl Issuer {
         if is_standalone || self.on_trial() || generation <= 1 {
             return;
         }
-        if let Err(error) = node.submit_and_wait(body).await {
-            tracing::warn!(target: "authmesh::issuer::level2", issuer = &*self.url, %error, "the generation of a JWKS could not be announced");
+        match node.submit(vec![body], Admission::WhileRoom) {
+            Ok(statements) => {
+                for statement in statements {
+                    statement.await_commit().await;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(target: "authmesh::issuer::level2", issuer = &*self.url, %error, "the generation of a JWKS could not be announced");
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use authmesh_proto::ident::{Digest, Origin};
 use authmesh_proto::internal::{Fetcher, KeyWait};
 use authmesh_proto::keys::{
-    JwksRequest, JwksResponse, KeyMachine, REPLACED_KID, RefreshConfig, RefreshReason, SharedJwks,
+    JwksRequest, JwksResponse, KeyMachine, NoJwks, REPLACED_KID, RefreshConfig, RefreshReason, SharedJwks,
 };
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -57,14 +57,14 @@ impl Issuer {
             .collect()
     }
 
-    /// Requests the JWKS from an owner. `Err(None)`: no usable response. `Err(Some(wait))`: retry after `wait`.
+    /// Requests the JWKS from an owner.
     pub(super) async fn request_from_owner(
         &self,
         node: &Node,
         owner: &GossipPeer,
         why: RefreshReason,
-    ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
-        let gossip = node.gossip().ok_or(None)?;
+    ) -> Result<(SharedJwks, ParsedJwks), NoJwks> {
+        let gossip = node.gossip().ok_or(NoJwks::Unavailable)?;
         let current = self.current_keys();
         let needed_kid = self.wanted_kid().filter(|_| why == RefreshReason::UnknownKid);
         let request = JwksRequest {
@@ -88,27 +88,25 @@ impl Issuer {
             .await
             .ok()
             .flatten()
-            .ok_or(None)?;
+            .ok_or(NoJwks::Unavailable)?;
 
         match JwksResponse::decode(&response) {
             Ok(JwksResponse::Jwks { jwks, proof }) => {
                 let has_key = |jwks: &KeySet| needed_kid.as_ref().is_some_and(|kid| jwks.contains_kid(kid));
-                self.accept_shared(node, jwks, proof, &has_key).ok_or(None)
+                self.accept_shared(node, jwks, proof, &has_key)
+                    .ok_or(NoJwks::Unavailable)
             }
-            Ok(JwksResponse::RetryLater(millis)) => Err(Some(Duration::from_millis(millis.into()))),
-            Ok(JwksResponse::Nothing) => Err(None),
+            Ok(JwksResponse::RetryLater(millis)) => Err(NoJwks::BackingOff(Duration::from_millis(millis.into()))),
+            Ok(JwksResponse::Nothing) => Err(NoJwks::Unavailable),
             Err(_) => {
                 node.counters.gossip_malformed.add();
-                Err(None)
+                Err(NoJwks::Unavailable)
             }
         }
     }
 
     /// Asks random members, in batches, for their cached JWKS. Returns the newest among the first responses.
-    pub(super) async fn search(
-        self: &Arc<Self>,
-        node: &Arc<Node>,
-    ) -> Result<(SharedJwks, ParsedJwks), Option<Duration>> {
+    pub(super) async fn search(self: &Arc<Self>, node: &Arc<Node>) -> Result<(SharedJwks, ParsedJwks), NoJwks> {
         // An attacker may have made up an issuer on trial.
         let max_members = if self.on_trial() {
             SEARCH_BATCH_SIZE
@@ -126,7 +124,7 @@ impl Issuer {
             None
         };
         let jwks = tokio::time::timeout(SEARCH_TIMEOUT, search).await;
-        jwks.ok().flatten().ok_or(None)
+        jwks.ok().flatten().ok_or(NoJwks::Unavailable)
     }
 
     async fn request_from_batch(

@@ -23,8 +23,8 @@ use authmesh_proto::fill::Place;
 use authmesh_proto::ident::Nonce;
 use authmesh_proto::internal::Fetcher;
 use authmesh_proto::keys::{
-    self, Action, FetchOutcome, Input, KeyRefresh, KnownGenerations, LockOutcome, RefreshConfig, RefreshOutcome,
-    RefreshRequest, SharedJwks, Source,
+    self, Action, FetchOutcome, Input, KeyRefresh, KnownGenerations, LockOutcome, NoJwks, RefreshConfig,
+    RefreshOutcome, RefreshRequest, SharedJwks, Source,
 };
 use authmesh_proto::time::Moment;
 use tokio::time::Instant;
@@ -81,7 +81,7 @@ enum ActionResult {
     /// Another node's lock has ended.
     LockGone,
     /// Another node's JWKS. The error holds the retry delay, if that node gave one.
-    MemberJwks(Box<Result<(SharedJwks, ParsedJwks), Option<Duration>>>),
+    MemberJwks(Box<Result<(SharedJwks, ParsedJwks), NoJwks>>),
     Fetch(Box<Result<JwksResponse, UpstreamError>>),
     LockRenewed(bool),
     /// Whether the JWKS was stored in L2.
@@ -207,7 +207,7 @@ impl Refresh {
             Action::WaitForLock(holder) => Box::pin(async move {
                 // The lock and the fetch record share one L2 key. If waiting fails, the next read shows the lock's
                 // state.
-                let _ = node.ports.store.gone(issuer.names.fetch_record, holder).await;
+                node.l2.await_lock_end(issuer.names.fetch_record, holder).await;
                 ActionResult::LockGone
             }),
             Action::AskOwner(owner) => {
@@ -217,7 +217,7 @@ impl Refresh {
                 let call = async move {
                     let response = match member {
                         Some(member) => issuer.request_from_owner(&node, &member, why).await,
-                        None => Err(None),
+                        None => Err(NoJwks::Unavailable),
                     };
                     ActionResult::MemberJwks(Box::new(response))
                 };
@@ -237,14 +237,14 @@ impl Refresh {
             }
             Action::RenewLock => {
                 let renew = async move {
-                    node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
+                    node.l2.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 };
                 self.node.tasks.spawn(renew.in_current_span());
                 return None;
             }
             // Checks that this node still has the lock. Unlike `RenewLock`, it waits for the result.
             Action::CheckLock => Box::pin(async move {
-                let is_renewed = node.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
+                let is_renewed = node.l2.renew_lock(issuer.names.fetch_record, nonce, lock_ttl).await;
                 ActionResult::LockRenewed(is_renewed)
             }),
             Action::UseJwks(source) => {
@@ -279,7 +279,7 @@ impl Refresh {
                 })
             }
             Action::ReleaseLock => Box::pin(async move {
-                node.release_lock(issuer.names.fetch_record, nonce).await;
+                node.l2.release_lock(issuer.names.fetch_record, nonce).await;
                 ActionResult::NoInput
             }),
         })

@@ -133,7 +133,7 @@ impl Client {
     pub(super) async fn invalidate_key(&mut self, key: usize) {
         let name = key_name(key);
         match self {
-            Self::Authmesh(_, cache) => assert!(cache.remove(name).await.unwrap()),
+            Self::Authmesh(_, cache) => assert!(cache.remove(name).await.unwrap().is_committed()),
             Self::Amalgam(cache) => cache.remove(name).await.unwrap(),
             Self::Redis(connection) => drop(connection.del(name).await.unwrap()),
         }
@@ -141,7 +141,7 @@ impl Client {
 
     pub(super) async fn invalidate_tag(&mut self, tag: usize) {
         match self {
-            Self::Authmesh(_, cache) => assert!(cache.invalidate_tag(&tag_name(tag)).await.unwrap()),
+            Self::Authmesh(_, cache) => assert!(cache.invalidate_tag(&tag_name(tag)).await.unwrap().is_committed()),
             Self::Amalgam(cache) => cache.remove_by_tag(tag_name(tag)).await.unwrap(),
             // The application knows the keys of a tag, so it needs no index in Redis.
             Self::Redis(connection) => {

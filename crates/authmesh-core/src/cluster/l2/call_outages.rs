@@ -4,23 +4,18 @@
 //! probes each channel with a read of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::ident::{ChannelId, EntryName};
+use authmesh_proto::ident::ChannelId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-
-use super::{L2_TIMEOUT, Node};
-use crate::ports::{BoxFuture, PortError};
 
 /// The pause between two rounds of probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
-pub(super) struct L2Outages {
+pub(super) struct CallOutages {
     /// After failures for this long, Redis is known to be down.
     lease: Duration,
     by_channel: Mutex<BTreeMap<ChannelId, Outage>>,
@@ -40,15 +35,13 @@ struct Outage {
     is_presumed: bool,
 }
 
-impl Outage {
-    /// Returns whether the outage continues, because the call is older than the last failure.
-    fn survives_success(&mut self, sent_at: Instant) -> bool {
-        self.began_at = Instant::now();
-        sent_at < self.last_failure_at
-    }
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    Timeout,
+    Error,
 }
 
-impl L2Outages {
+impl CallOutages {
     pub(super) fn new(lease: Duration) -> Self {
         Self {
             lease,
@@ -61,18 +54,16 @@ impl L2Outages {
 
     pub(super) fn record_success(&self, channel: ChannelId, sent_at: Instant) {
         let mut by_channel = self.by_channel.lock();
-        if let Some(outage) = by_channel.get_mut(&channel)
-            && !outage.survives_success(sent_at)
-        {
-            by_channel.remove(&channel);
+        match by_channel.get_mut(&channel) {
+            // The call is older than the last failure, so the outage continues.
+            Some(outage) if sent_at < outage.last_failure_at => outage.began_at = Instant::now(),
+            _ => _ = by_channel.remove(&channel),
         }
     }
 
     /// The read of all heads needs every shard.
     pub(super) fn record_success_everywhere(&self, sent_at: Instant) {
-        self.by_channel
-            .lock()
-            .retain(|_, outage| outage.survives_success(sent_at));
+        ChannelId::all().for_each(|channel| self.record_success(channel, sent_at));
     }
 
     /// The first timeout counts for all channels, so that no second request waits for a Redis that hangs as a whole.
@@ -103,21 +94,21 @@ impl L2Outages {
         }
     }
 
-    fn record_timeout(&self, channel: ChannelId, sent_at: Instant) {
-        self.record_failure(channel, sent_at, true);
+    pub(super) fn record_timeout(&self, channel: ChannelId, sent_at: Instant) {
+        self.record_failure(channel, sent_at, Failure::Timeout);
     }
 
-    fn record_error(&self, channel: ChannelId, sent_at: Instant) {
-        self.record_failure(channel, sent_at, false);
+    pub(super) fn record_error(&self, channel: ChannelId, sent_at: Instant) {
+        self.record_failure(channel, sent_at, Failure::Error);
     }
 
-    fn record_failure(&self, channel: ChannelId, sent_at: Instant, is_timeout: bool) {
+    fn record_failure(&self, channel: ChannelId, sent_at: Instant, failure: Failure) {
         let mut by_channel = self.by_channel.lock();
         let earlier = by_channel.get(&channel);
         let outage = Outage {
             began_at: earlier.map_or(sent_at, |outage| outage.began_at),
             last_failure_at: Instant::now(),
-            has_timeout: is_timeout || earlier.is_some_and(|outage| outage.has_timeout),
+            has_timeout: failure == Failure::Timeout || earlier.is_some_and(|outage| outage.has_timeout),
             is_presumed: false,
         };
         by_channel.insert(channel, outage);
@@ -152,67 +143,23 @@ impl L2Outages {
             self.request_probe(channel);
         }
     }
-}
 
-impl Node {
-    /// Runs a call to L2, and records whether Redis works in the channel of `name`.
-    pub(crate) async fn observe_l2<T>(
-        &self,
-        name: EntryName,
-        call: BoxFuture<'_, Result<T, PortError>>,
-    ) -> Result<T, PortError> {
-        let channel = name.slot().channel;
-        let sent_at = Instant::now();
-        let result = call.await;
-        match &result {
-            Ok(_) => {
-                self.l2_outages.record_success(channel, sent_at);
-                self.pace.record_response(sent_at);
-            }
-            Err(error) => {
-                self.l2_outages.record_error(channel, sent_at);
-                self.report_if_full(error);
-            }
-        }
-        result
+    /// Waits for the channels to probe.
+    pub(super) async fn next_probes(&self) -> BTreeSet<ChannelId> {
+        self.probe_requested.notified().await;
+        std::mem::take(&mut *self.due_probes.lock())
     }
 
-    async fn probe_l2(&self, channel: ChannelId) {
-        let name = any_name_in(channel);
-        let sent_at = Instant::now();
-        let read = self.observe_l2(name, self.ports.store.read(name));
-        if timeout(L2_TIMEOUT, read).await.is_err() {
-            self.l2_outages.record_timeout(channel, sent_at);
-        }
-
-        if self.l2_outages.outage(channel).is_some() && !self.l2_outages.is_down(channel) {
-            self.l2_outages.request_probe(channel);
+    /// Repeats a probe until the channel works or is down.
+    pub(super) fn end_probe(&self, channel: ChannelId) {
+        if self.outage(channel).is_some() && !self.is_down(channel) {
+            self.request_probe(channel);
         }
     }
-}
 
-/// A name without a value. Reading it returns the head of the channel's log.
-pub(crate) fn any_name_in(channel: ChannelId) -> EntryName {
-    let names = (0..=u8::MAX).map(|byte| EntryName([byte; 32]));
-    let mut in_channel = names.filter(|name| name.slot().channel == channel);
-    in_channel.next().unwrap_or(EntryName([0; 32]))
-}
-
-pub(crate) async fn keep_probing_l2(node: Arc<Node>) {
-    let probe_on_request = async {
-        loop {
-            node.l2_outages.probe_requested.notified().await;
-            let channels = std::mem::take(&mut *node.l2_outages.due_probes.lock());
-            let mut probes = JoinSet::new();
-            for channel in channels {
-                let node = Arc::clone(&node);
-                probes.spawn(async move { node.probe_l2(channel).await });
-            }
-            while probes.join_next().await.is_some() {}
-            let _ = timeout(PROBE_PAUSE, node.l2_outages.hang_began.notified()).await;
-        }
-    };
-    node.tasks.shutdown.run_until_cancelled(probe_on_request).await;
+    pub(super) async fn pause_probes(&self) {
+        let _ = timeout(PROBE_PAUSE, self.hang_began.notified()).await;
+    }
 }
 
 #[cfg(test)]
@@ -220,18 +167,14 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::cluster::l2::L2_TIMEOUT;
 
     const LEASE: Duration = Duration::from_secs(3);
-
-    #[test]
-    fn each_channel_has_a_name() {
-        assert!(ChannelId::all().all(|channel| any_name_in(channel).slot().channel == channel));
-    }
 
     #[tokio::test(start_paused = true)]
     async fn only_a_call_that_was_sent_after_a_timeout_ends_it() {
         let channel = ChannelId::new(0).unwrap();
-        let outages = L2Outages::new(LEASE);
+        let outages = CallOutages::new(LEASE);
         let sent_at = Instant::now();
         advance(L2_TIMEOUT).await;
         outages.record_timeout(channel, sent_at);
@@ -246,7 +189,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_channel_is_down_after_a_lease_without_any_success() {
         let channel = ChannelId::new(0).unwrap();
-        let outages = L2Outages::new(LEASE);
+        let outages = CallOutages::new(LEASE);
         let began = Instant::now();
         let fail_after = async |pause| {
             advance(pause).await;

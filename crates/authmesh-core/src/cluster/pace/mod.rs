@@ -3,13 +3,18 @@
 //! A round trip to Redis consists of its distance and the time in queues. Only the latter shows that the cluster is
 //! behind. While the node has few writes, they cannot be the cause of a long round trip, so it counts as distance.
 
+mod turns;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 use tokio::time::{Instant, sleep_until};
 
-use super::Node;
+use turns::Turns;
+pub use turns::{MAX_TURNS, Turn};
 
 /// A saturated Redis responds ever later. Longer pauses then keep its queue short.
 const PAUSES_PER_QUEUE_TIME: u32 = 8;
@@ -36,6 +41,7 @@ const LOAD_MEMORY: Duration = Duration::from_secs(2);
 pub(crate) struct Pace {
     state: Mutex<State>,
     driver_idle: Notify,
+    pub(crate) turns: Arc<Turns>,
 }
 
 #[derive(Debug, Default)]
@@ -69,7 +75,7 @@ impl State {
 }
 
 impl Pace {
-    pub(super) fn record_response(&self, sent_at: Instant) {
+    pub(crate) fn record_response(&self, sent_at: Instant) {
         let round_trip = sent_at.elapsed();
         let mut state = self.state.lock();
         let is_loaded = state.load() > ORDINARY_BURST * ORDINARY_WRITE_INTERVAL;
@@ -90,7 +96,7 @@ impl Pace {
     }
 
     /// The driver has handled all events that were ready.
-    pub(super) fn record_idle_driver(&self) {
+    pub(crate) fn record_idle_driver(&self) {
         self.driver_idle.notify_waiters();
     }
 
@@ -99,21 +105,23 @@ impl Pace {
         let shortest = (state.distance / PAUSES_PER_DISTANCE).clamp(MIN_PAUSE, MAX_PAUSE_FOR_DISTANCE);
         (state.queue_time() / PAUSES_PER_QUEUE_TIME).clamp(shortest, MAX_PAUSE)
     }
-}
 
-impl Node {
-    pub(crate) async fn await_spare_time(&self) -> Duration {
-        let pause_end = Instant::now() + self.pace.pause();
+    /// Resolves when the driver is next idle, even if it is not polled until then.
+    pub(crate) fn next_idle_driver(&self) -> Notified<'_> {
+        self.driver_idle.notified()
+    }
+
+    /// Pauses, for longer if calls queue up at Redis, and begins a round of turns once the node has handled its ready
+    /// events. Returns whether writes are waiting.
+    pub(crate) async fn reclaim_turns(&self, handle_ready_events: impl Future<Output = ()>) -> bool {
+        let pause_end = Instant::now() + self.pause();
         sleep_until(pause_end).await;
-
-        let idle = self.pace.driver_idle.notified();
-        self.statements.wake.notify_one();
-        self.tasks.shutdown.run_until_cancelled(idle).await;
+        handle_ready_events.await;
 
         let lag = pause_end.elapsed();
         if lag > MAX_LAG {
-            self.pace.record_overload();
+            self.record_overload();
         }
-        lag
+        self.turns.reclaim(lag)
     }
 }

@@ -1,4 +1,4 @@
-//! Reads and writes cache entries in L2. Every failure counts as a miss.
+//! Validates and seals the records of a cache in L2.
 //!
 //! All L2 records of a channel are outdated when its place changes, because Redis lost writes or the whole channel was
 //! invalidated.
@@ -8,31 +8,48 @@ use std::time::Duration;
 
 use authmesh_proto::crypto::OpenError;
 use authmesh_proto::fill::{FillConfig, Lifespan, Place, STALE_TAG, refresh_lock_name};
-use authmesh_proto::ident::{EntryName, Epoch, Nonce, ScopeId};
-use authmesh_proto::node::{self, L2Validity};
+use authmesh_proto::ident::{EntryName, Epoch, Nonce, Position, ScopeId};
+use authmesh_proto::log::Head;
+use authmesh_proto::node::{self, L2Read, L2Validity};
 use authmesh_proto::record::{Content, Record, RecordError, Stored, TagPosition};
 use authmesh_proto::time::Unix;
+use authmesh_proto::write::insert_if_absent::EXPIRY_ROUNDING_SECS;
 use serde::de::DeserializeOwned;
 
 use super::{CacheState, FillCapture, PreparedValue};
 use crate::base::reports::label_for_record_error;
+use crate::cluster::l2::{NewRecord, RedisState};
 use crate::cluster::node::CatchUp;
 use crate::jose::json;
-use crate::ports::{LeaseOutcome, PortError, StoreRead};
+use crate::ports::{LeaseOutcome, StoreRead};
 
 pub(super) enum L2Lookup<T> {
     /// A value that is fresh or may be served stale, and its stored bytes.
     Valid(T, Vec<u8>),
+    /// A value in the last moments of its lifetime, which its record rounds down and only L2 knows exactly. A reader
+    /// may use it once, and a fill replaces it.
+    Ending(T, Vec<u8>),
     /// The bytes of an invalid value, which a lock may replace.
     Void(Vec<u8>),
     /// The bytes of a record that fails on its tags. Other nodes may be able to use it.
     Unproven(Vec<u8>),
-    /// There is no value that this node can use, or Redis is down.
+    /// There is no value.
     Nothing,
+    /// L2 cannot be used now: the node is blind, Redis fails, or the key's invalidation has not reached the log.
+    Unavailable,
     /// The read has failed although Redis is up, or this node cannot tell yet whether the record is valid.
     Unknown,
     /// The application is changing the data behind the key (`Cache::write`), so no value may be cached.
     OnHold,
+}
+
+impl L2Lookup<(Record, Lifespan)> {
+    pub(super) fn has_fresh_record(&self) -> bool {
+        match self {
+            Self::Valid((_, lifespan), _) => !lifespan.fresh_for.is_zero(),
+            lookup => matches!(lookup, Self::Ending(..)),
+        }
+    }
 }
 
 impl CacheState {
@@ -40,19 +57,40 @@ impl CacheState {
         self.namespace.l2 && self.node.coherence().is_coherent()
     }
 
+    /// Gets a fresh value from L2, and keeps it in L1. The error says why there is none.
+    pub(super) async fn find_in_l2<V>(&self, name: &EntryName) -> Result<Arc<V>, L2Lookup<PreparedValue>>
+    where
+        V: DeserializeOwned + Send + Sync + 'static,
+    {
+        let version = self.history().version();
+        let value = match self.read_l2::<V>(name).await {
+            // An entry that was invalidated meanwhile is not cached, but this caller arrived earlier and may use it.
+            L2Lookup::Valid(value, _) if value.is_fresh() => self.keep_in_l1(name, version, &value).value(),
+            L2Lookup::Ending(value, _) => value.value.downcast().ok(),
+            lookup => {
+                self.counters.misses.add();
+                return Err(lookup);
+            }
+        };
+        self.counters.l2.add();
+        value.ok_or(L2Lookup::Nothing)
+    }
+
     pub(super) async fn read_l2<V>(&self, name: &EntryName) -> L2Lookup<PreparedValue>
     where
         V: DeserializeOwned + Send + Sync + 'static,
     {
         if !self.may_read_l2() {
-            return L2Lookup::Nothing;
+            return L2Lookup::Unavailable;
         }
-        let ((record, lifespan), bytes) = match self.read_record(name).await {
-            L2Lookup::Valid(record, bytes) => (record, bytes),
+        let (variant, (record, lifespan), bytes): (fn(_, _) -> _, _, _) = match self.read_record(name).await {
+            L2Lookup::Valid(record, bytes) => (L2Lookup::Valid, record, bytes),
+            L2Lookup::Ending(record, bytes) => (L2Lookup::Ending, record, bytes),
             L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
             L2Lookup::Unproven(bytes) => return L2Lookup::Unproven(bytes),
             L2Lookup::OnHold => return L2Lookup::OnHold,
             L2Lookup::Nothing => return L2Lookup::Nothing,
+            L2Lookup::Unavailable => return L2Lookup::Unavailable,
             L2Lookup::Unknown => return L2Lookup::Unknown,
         };
 
@@ -72,48 +110,37 @@ impl CacheState {
             lifespan,
             filled_at: record.filled_at,
         };
-        L2Lookup::Valid(prepared, bytes)
+        variant(prepared, bytes)
     }
 
     /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
-    /// current place, can be decrypted, is not too old, and has no invalidated tag. A node that is behind the log
-    /// briefly waits to catch up.
+    /// current place, can be decrypted, is not too old, and has no invalidated tag.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Lifespan)> {
         let node = &*self.node;
         let mut catch_up = CatchUp::begin(node);
-        catch_up.await_positions(name, &[]).await;
+        catch_up.find_lagging_channel(name, &[]).await;
         let read = node.machine().begin_read(node.now(), *name);
-        let Some(read) = read else { return L2Lookup::Nothing };
-        let (head, value) = match node.read_l2(*name).await {
+        let Some(read) = read else { return L2Lookup::Unavailable };
+        let (head, value) = match node.l2.read(*name).await {
             Some(StoreRead {
                 head: Some(head),
                 value: Some(value),
             }) => (head, value),
-            None if node.log_error().is_none() => return L2Lookup::Unknown,
-            _ => return L2Lookup::Nothing,
+            Some(_) => return L2Lookup::Nothing,
+            None if node.l2.state(name.slot().channel) < RedisState::Failing => return L2Lookup::Unknown,
+            None => return L2Lookup::Unavailable,
         };
 
-        let open = |place, expires, sealed: &[u8]| {
-            Record::open(&node.codec.sealer(), name, place, expires, sealed)
-                .map_err(|error| self.on_undecryptable(&error))
-        };
-        let machine = || node.machine();
-        // The node's state machine applies the rules above.
-        let stored = (&head, &value[..]);
-        let validity = loop {
-            match node::validate_l2(machine, node.now(), &read, stored, self.namespace_tag, open, node) {
-                L2Validity::Behind(channel) | L2Validity::BehindWriter(channel) if catch_up.pause(channel).await => {}
-                validity => break validity,
-            }
-        };
-
-        match validity {
+        match self.validate(&read, &head, &value, catch_up).await {
             L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
                 let lifespan = self.lifespan_of(&record, expires);
-                if lifespan.usable_for.is_zero() {
-                    L2Lookup::Void(value)
-                } else {
+                if !lifespan.usable_for.is_zero() {
                     L2Lookup::Valid((record, lifespan), value)
+                } else if !self.may_be_stale(&record) && node.now().wall.saturating_sub(expires) < EXPIRY_ROUNDING_SECS
+                {
+                    L2Lookup::Ending((record, lifespan), value)
+                } else {
+                    L2Lookup::Void(value)
                 }
             }
             L2Validity::Outdated => L2Lookup::Void(value),
@@ -127,6 +154,28 @@ impl CacheState {
             }
             L2Validity::Miss if place_of_record(&value) == Some(head.place()) => L2Lookup::Unknown,
             L2Validity::Miss => L2Lookup::Nothing,
+        }
+    }
+
+    /// Judges a value that was read together with `head`. A node that is behind the log briefly waits to catch up.
+    pub(super) async fn validate(
+        &self,
+        read: &L2Read,
+        head: &Head,
+        value: &[u8],
+        mut catch_up: CatchUp<'_>,
+    ) -> L2Validity {
+        let node = &*self.node;
+        let open = |place, expires, sealed: &[u8]| {
+            Record::open(&node.codec.sealer(), &read.name, place, expires, sealed)
+                .map_err(|error| self.on_undecryptable(&error))
+        };
+        let machine = || node.machine();
+        loop {
+            match node::validate_l2(machine, node.now(), read, (head, value), self.namespace_tag, open, node) {
+                L2Validity::Behind(channel) | L2Validity::BehindWriter(channel) if catch_up.pause(channel).await => {}
+                validity => return validity,
+            }
         }
     }
 
@@ -155,19 +204,24 @@ impl CacheState {
             return false;
         }
 
-        let read = node.read_l2(*name).await;
+        let read = node.l2.read(*name).await;
         read.and_then(|read| place_of_record(&read.value?)).is_some()
     }
 
-    pub(super) fn lifespan_of(&self, record: &Record, expires: Unix) -> Lifespan {
+    /// Whether L2 may keep the record beyond the lifetime of its value.
+    fn may_be_stale(&self, record: &Record) -> bool {
+        // A provider's response needs no tag, because its content says for how long it may be stale.
+        self.namespace.holds_provider_responses || record.tags.iter().any(|tag| tag.tag == STALE_TAG)
+    }
+
+    fn lifespan_of(&self, record: &Record, expires: Unix) -> Lifespan {
         // In this order, a second that begins between the two readings can only shorten the lifespan.
         let fraction = self.node.ports.clock.system().wall_fraction();
         let now = Duration::from_secs(self.node.now().wall).saturating_add(fraction);
 
         let namespace = &self.namespace;
-        // A provider's response needs no tag, because its content says for how long it may be stale.
-        let may_be_stale = namespace.holds_provider_responses || record.tags.iter().any(|tag| tag.tag == STALE_TAG);
-        let stale_for = namespace.stale_for.filter(|_| may_be_stale).unwrap_or(Duration::ZERO);
+        let stale_for = namespace.stale_for.filter(|_| self.may_be_stale(record));
+        let stale_for = stale_for.unwrap_or(Duration::ZERO);
         Lifespan::of_record(record, expires, now, namespace.lifetime, stale_for)
     }
 
@@ -183,7 +237,8 @@ impl CacheState {
             return None;
         }
         self.node
-            .acquire_lock(*name, nonce, stale, FillConfig::DEFAULT.lock_ttl)
+            .l2
+            .lock(*name, nonce, stale, FillConfig::DEFAULT.lock_ttl)
             .await
     }
 
@@ -194,65 +249,35 @@ impl CacheState {
         place: Place,
         captured: &FillCapture,
         value: &PreparedValue,
-    ) -> Option<Vec<u8>> {
+    ) -> Option<NewRecord> {
         value
             .fits_l2()
-            .then(|| self.seal(name, place, |tag| captured.applied[tag.slot().channel.index()], value))
+            .then(|| self.seal(name, place, |tag| captured.position_of(tag), value))
     }
 
-    /// Replaces the lock with the record. Returns whether the lock was still ours, or `None` if there is no record or
-    /// the call has failed.
-    pub(super) async fn store(
+    /// Ends a fill that has the lock, or a refresh of `old_record`. `record` is `None` if the value does not fit L2.
+    pub(super) async fn store_loaded(
         &self,
         name: EntryName,
         nonce: Nonce,
-        record: Option<Vec<u8>>,
-        ttl: Duration,
-    ) -> Option<bool> {
-        let node = &self.node;
-        let Some(record) = record else {
-            node.release_lock(name, nonce).await;
-            return None;
-        };
-        node.call_l2("store", name, node.ports.store.store(name, nonce, record, ttl))
-            .await
-    }
-
-    /// Stores a refreshed record, if L2 still has `old_record`, and releases the refresh lock.
-    pub(super) async fn replace(
-        &self,
-        name: EntryName,
-        nonce: Nonce,
-        old_record: Vec<u8>,
-        record: Option<Vec<u8>>,
-        ttl: Duration,
+        old_record: Option<Vec<u8>>,
+        record: Option<NewRecord>,
     ) {
-        let node = &self.node;
-        if let Some(record) = record {
-            node.call_l2("store", name, node.ports.store.replace(name, old_record, record, ttl))
-                .await;
-        } else {
+        let l2 = &self.node.l2;
+        let is_refresh = old_record.is_some();
+        match (old_record, record) {
+            (None, Some(record)) => _ = l2.store(name, nonce, record).await,
+            (None, None) => l2.release_lock(name, nonce).await,
+            (Some(old_record), Some(record)) => _ = l2.replace(name, old_record, record).await,
             // Deletes the old record, which must not be served stale now that the source has a newer value.
-            self.acquire_lock(&name, nonce, Some(old_record)).await;
-            node.release_lock(name, nonce).await;
+            (Some(old_record), None) => {
+                self.acquire_lock(&name, nonce, Some(old_record)).await;
+                l2.release_lock(name, nonce).await;
+            }
         }
-        node.release_lock(refresh_lock_name(name), nonce).await;
-    }
-
-    /// Replaces a value without an invalidation. Only for a key that has one writer, and that no node keeps in L1.
-    pub(super) async fn overwrite(&self, name: &EntryName, value: &PreparedValue) -> Result<bool, PortError> {
-        let store = &self.node.ports.store;
-        let old = store.read(*name).await?;
-        let Some(head) = old.head else { return Ok(false) };
-        let sealed = self.seal(
-            name,
-            head.place(),
-            |tag| self.node.machine().applied(tag.slot().channel),
-            value,
-        );
-        store
-            .insert_if_absent(*name, sealed, old.value, value.lifespan.usable_for)
-            .await
+        if is_refresh {
+            l2.release_lock(refresh_lock_name(name), nonce).await;
+        }
     }
 
     /// Encrypts a value as a record. `applied` returns how far this node had applied the log of a tag's channel. The
@@ -261,9 +286,9 @@ impl CacheState {
         &self,
         name: &EntryName,
         place: Place,
-        applied: impl Fn(ScopeId) -> Option<(Epoch, authmesh_proto::ident::Position)>,
+        applied: impl Fn(ScopeId) -> Option<(Epoch, Position)>,
         prepared: &PreparedValue,
-    ) -> Vec<u8> {
+    ) -> NewRecord {
         let Lifespan {
             fresh_for, usable_for, ..
         } = prepared.lifespan;
@@ -279,14 +304,16 @@ impl CacheState {
         };
         // Rounded down, so that it never lives too long.
         let expires = prepared.filled_at.saturating_add(fresh_for.as_secs());
-        record
-            .seal(&self.node.codec.sealer(), name, place, expires, self.node.codec.nonce())
-            .encode()
+        let stored = record.seal(&self.node.codec.sealer(), name, place, expires, self.node.codec.nonce());
+        NewRecord {
+            bytes: stored.encode(),
+            ttl: usable_for,
+        }
     }
 }
 
 /// `None` if the bytes are a lock, a hold or malformed.
-pub(super) fn place_of_record(bytes: &[u8]) -> Option<Place> {
+fn place_of_record(bytes: &[u8]) -> Option<Place> {
     let stored = Stored::decode(bytes).ok()?;
     matches!(stored.content, Content::Record { .. }).then_some((stored.epoch, stored.generation))
 }
