@@ -15,7 +15,7 @@
 {{- if regexMatch "(:[^/]*|@.*)$" $v.image.repository -}}
 {{- fail "image.repository contains a tag or a digest: use image.tag or image.digest instead" -}}
 {{- end -}}
-{{- if not $v.issuers -}}
+{{- if not (or $v.issuers $v.cacheApi.enabled) -}}
 {{- fail "issuers is empty, so no token could be accepted. Add an issuer: --set issuers[0].url=https://login.example.com --set issuers[0].audience=orders-api" -}}
 {{- end -}}
 {{- range $index, $issuer := $v.issuers -}}

@@ -89,9 +89,12 @@ pub(crate) fn resolve(
 
     for repeated in REPEATED_SECTIONS {
         let instances = inputs.instances.get(repeated.name).map_or(&[][..], Vec::as_slice);
-        // With a token database, the node issues its own tokens, so it needs no `[[issuers]]` section.
-        let is_own_issuer = repeated.name == "issuers" && resolver.resolved.is_set("tokens.database");
-        if instances.len() < repeated.min && !is_own_issuer && !inputs.malformed.contains(repeated.name) {
+        // With a token database, the node issues its own tokens, and with the cache API it may only cache data.
+        let has_other_job = ["tokens.database", "cache_api.listen"]
+            .iter()
+            .any(|path| resolver.resolved.is_set(path));
+        let is_optional = repeated.name == "issuers" && has_other_job;
+        if instances.len() < repeated.min && !is_optional && !inputs.malformed.contains(repeated.name) {
             match file {
                 Some(file) => {
                     let location = Location::File {

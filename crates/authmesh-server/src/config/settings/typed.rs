@@ -38,7 +38,7 @@ pub struct Config {
     pub cache_api: CacheApi,
     /// Token records. Default: none.
     pub tokens: Option<Tokens>,
-    /// The accepted issuers: 1 to 512 with different URLs, or none if there are token records.
+    /// The accepted issuers: 1 to 512 with different URLs, or none with token records or the cache API.
     pub issuers: Vec<Issuer>,
     /// Requirements by path: 0 to 256 routes, of which the first match applies. Without a match, any valid token is
     /// accepted.

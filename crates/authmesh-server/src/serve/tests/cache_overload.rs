@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::task::{Context, Waker};
 
+use authmesh_core::internal::{MAX_TURNS, Turn};
 use authmesh_core::ports::Effect;
 use authmesh_core::{CommitState, NamespaceStats};
 use authmesh_testkit::{Action, Call, Faulty, Op, TestClock, TestIssuer};
@@ -16,9 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::serve::api::cache::{self, CacheApiState};
-use crate::serve::api::write_limit::{
-    MAX_PROMPT_REFUSALS, MAX_SLOTS, MAX_WAIT, OVERLOAD_QUEUE_LENGTH, REFUSAL_DELAY, Slot, WriteLimit,
-};
+use crate::serve::api::write_limit::{MAX_PROMPT_REFUSALS, MAX_WAIT, OVERLOAD_QUEUE_LENGTH, REFUSAL_DELAY, WriteLimit};
 use crate::serve::base::credential::Credential;
 use crate::serve::listener::service::ListenerService;
 
@@ -121,7 +120,7 @@ impl Writer {
         self.put_all(800, 1, 5 * MS).await
     }
 
-    /// Redis does one call at a time. A `PUT` needs three.
+    /// Redis does one call at a time. A `PUT` needs four.
     fn limit_redis(&self, time_per_call: Duration) {
         let free_at = Mutex::new(Instant::now());
         self.wire.faults().when(is_request).decide(move |_| {
@@ -163,7 +162,8 @@ impl Writer {
 }
 
 fn is_request(call: &Call) -> bool {
-    matches!(call.op(), Op::Commit | Op::Lease | Op::StoreValue | Op::Heads)
+    let is_reset = matches!(call, Call::Increment { by: 0, .. });
+    is_reset || matches!(call.op(), Op::Commit | Op::Lease | Op::StoreValue | Op::Heads)
 }
 
 async fn is_busy(response: Response<Body>) -> bool {
@@ -188,16 +188,16 @@ async fn send_over(connection: &mut SendRequest<Body>, method: &str, path: &str,
     response.unwrap().map(Body::new)
 }
 
-async fn take_all_slots(limit: &Arc<WriteLimit>) -> Vec<Slot<'_>> {
-    let mut slots = Vec::new();
-    for _ in 0..MAX_SLOTS {
-        slots.push(limit.admit().await.unwrap());
+async fn take_all_turns(limit: &WriteLimit) -> Vec<Turn> {
+    let mut turns = Vec::new();
+    for _ in 0..MAX_TURNS {
+        turns.push(limit.admit().await.unwrap());
     }
-    slots
+    turns
 }
 
 /// Adds writes to the queue until one is refused at once. Returns those that wait.
-fn queue_until_refused(limit: &Arc<WriteLimit>) -> Vec<impl Future<Output = Option<Slot<'_>>>> {
+fn queue_until_refused(limit: &WriteLimit) -> Vec<impl Future<Output = Option<Turn>>> {
     let mut context = Context::from_waker(Waker::noop());
     let writes = (0..10_000).map_while(|_| {
         let mut write = Box::pin(unconstrained(limit.admit()));
@@ -213,7 +213,7 @@ fn count(outcomes: &BTreeMap<usize, Outcome>, wanted: &Outcome) -> usize {
 #[tokio::test(start_paused = true)]
 async fn too_many_writes_do_not_delay_a_sign_out() {
     let writer = Writer::start().await;
-    writer.limit_redis(MS / 2);
+    writer.limit_redis(3 * MS / 8);
     let sign_out = async {
         sleep(SECOND).await;
         let began = Instant::now();
@@ -233,7 +233,7 @@ async fn too_many_writes_do_not_delay_a_sign_out() {
 async fn under_overload_each_write_is_stored_or_has_no_effect() {
     let writer = Writer::start().await;
     // About 670 writes a second.
-    writer.limit_redis(MS / 2);
+    writer.limit_redis(3 * MS / 8);
     let outcomes = writer.put_all(2000, 4, MS).await;
     assert_eq!(count(&outcomes, &Outcome::Failed), 0);
     assert!((700..1300).contains(&count(&outcomes, &Outcome::Done)), "{outcomes:?}");
@@ -356,18 +356,19 @@ async fn at_a_full_queue_a_write_to_a_new_namespace_is_refused_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reads_counters_and_the_sdk_do_not_wait() {
+async fn reads_and_counters_do_not_wait_and_the_sdk_is_not_refused() {
     let writer = Writer::start().await;
+    assert_eq!(writer.status("PUT", "carts/alice").await, 204);
     let _puts = writer.congest().await;
 
     let began = Instant::now();
     assert_eq!(writer.status("POST", "logins/alice/increment").await, 200);
-    assert_eq!(writer.status("GET", "logins/alice").await, 200);
+    assert_eq!(writer.status("GET", "carts/alice").await, 200);
     assert_eq!(began.elapsed(), Duration::ZERO);
 
     let names = writer.mesh.cache::<u8>(authmesh_core::Namespace::new("names")).unwrap();
-    assert!(names.remove("alice").await.unwrap());
-    assert!(began.elapsed() < MAX_WAIT / 2);
+    assert!(names.remove("alice").await.unwrap().is_committed());
+    assert!(began.elapsed() > MAX_WAIT);
 }
 
 #[tokio::test(start_paused = true)]
@@ -458,7 +459,7 @@ async fn a_hanging_shard_fails_no_write_to_the_others() {
 async fn the_length_of_the_queue_follows_the_connections() {
     for (connections, queue_length) in [(1, 1), (64, 32), (256, 128), (1250, 625), (10_000, 4096)] {
         let limit = WriteLimit::new(Writer::start().await.mesh, connections);
-        let _slots = take_all_slots(&limit).await;
+        let _turns = take_all_turns(&limit).await;
         assert_eq!(queue_until_refused(&limit).len(), queue_length);
     }
 }
@@ -466,7 +467,7 @@ async fn the_length_of_the_queue_follows_the_connections() {
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_was_full_stays_short() {
     let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
-    let _slots = take_all_slots(&limit).await;
+    let _turns = take_all_turns(&limit).await;
     let mut waiting = queue_until_refused(&limit);
 
     waiting.truncate(1);
@@ -476,7 +477,7 @@ async fn a_queue_that_was_full_stays_short() {
 #[tokio::test(start_paused = true)]
 async fn a_queue_that_cancelled_writes_have_emptied_takes_a_burst_again() {
     let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
-    let _slots = take_all_slots(&limit).await;
+    let _turns = take_all_turns(&limit).await;
     drop(queue_until_refused(&limit));
 
     assert_eq!(queue_until_refused(&limit).len(), CONNECTIONS / 2);
@@ -484,13 +485,13 @@ async fn a_queue_that_cancelled_writes_have_emptied_takes_a_burst_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
-    let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
+    let limit = Arc::new(WriteLimit::new(Writer::start().await.mesh, CONNECTIONS));
     let started = Arc::new(Mutex::new(0));
     let mut writes = JoinSet::new();
     for _ in 0..100 {
         let (limit, started) = (Arc::clone(&limit), Arc::clone(&started));
         writes.spawn(async move {
-            let _slot = limit.admit().await.unwrap();
+            let _turn = limit.admit().await.unwrap();
             *started.lock() += 1;
             std::future::pending::<()>().await;
         });
@@ -511,7 +512,7 @@ async fn a_node_that_lags_starts_fewer_writes_until_it_has_caught_up() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lags_runs_one_write_at_a_time() {
     let limit = WriteLimit::new(Writer::start().await.mesh, CONNECTIONS);
-    let slots = take_all_slots(&limit).await;
+    let turns = take_all_turns(&limit).await;
 
     let lag = async {
         for _ in 0..4 {
@@ -520,12 +521,12 @@ async fn a_node_that_lags_runs_one_write_at_a_time() {
             }
             tokio::time::advance(30 * MS).await;
         }
-        drop(slots);
+        drop(turns);
     };
-    let (slot, ()) = tokio::join!(limit.admit(), lag);
-    assert!(slot.is_some());
+    let (turn, ()) = tokio::join!(limit.admit(), lag);
+    assert!(turn.is_some());
 
     let began = Instant::now();
     assert!(limit.admit().await.is_some());
-    assert_ne!(began.elapsed(), Duration::ZERO, "a second slot was free");
+    assert_ne!(began.elapsed(), Duration::ZERO, "a second turn was free");
 }

@@ -3,6 +3,7 @@
 mod admin;
 mod cache_api;
 mod cache_overload;
+mod cache_responses;
 mod docs;
 mod files;
 mod forward;

@@ -3,33 +3,37 @@
 //! Values are JSON and are stored unchanged, so Rust services can share a namespace with other services.
 
 mod refusal;
+mod request;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use authmesh_core::internal::{InsertOutcome, count_refusal, insert_with_outcome};
+use authmesh_core::internal::remote::{self, FillError, Filled, Lookup, count_refusal};
+use authmesh_core::internal::{InsertOutcome, insert_with_outcome, invalidate_tags};
+use authmesh_core::jose::base64url;
 use authmesh_core::jose::json::{DeserializeError, deserialize};
-use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace, RedisHealth};
+use authmesh_core::{AuthMesh, Cache, CacheError, CacheValue, Namespace};
 use axum::body::Body;
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, Request, State};
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use http::header::{CONTENT_TYPE, IF_NONE_MATCH};
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use self::refusal::too_many_writes;
+use self::request::{
+    Condition, FILL_HEADER, MAX_TTL, Parameters, QueryOptions, invalid_ticket, reject_unsupported_conditions,
+};
 use super::rest::handler_types::{reject_body, reject_body_except, reject_query};
 use super::rest::problem::{self, Problem};
 use super::rest::responses::ChangeResult;
 use super::write_limit::WriteLimit;
-use crate::config::parse_duration;
 use crate::serve::Limits;
 use crate::serve::base::credential::{Credential, bearer};
 use crate::serve::base::replies::{no_store, with_challenge};
@@ -41,22 +45,19 @@ const MAX_VALUE_BYTES: usize = 256 << 10;
 /// A kept handle only saves time. For any further namespace, each request creates its own.
 const MAX_KEPT_HANDLES: usize = 1024;
 const MAX_KEY_BYTES: usize = 4096;
-const MAX_TAGS: usize = 16;
-const DEFAULT_TTL: Duration = Duration::from_secs(300);
-const MAX_TTL: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug)]
 pub(crate) struct CacheApiState {
     mesh: AuthMesh,
     credential: Credential,
     limits: Limits,
-    write_limit: Arc<WriteLimit>,
-    namespaces: Mutex<BTreeMap<String, Cache<Box<RawValue>>>>,
+    write_limit: WriteLimit,
+    namespaces: Mutex<BTreeMap<String, JsonCache>>,
 }
 
+type JsonCache = Cache<Box<RawValue>>;
 type SharedState = State<Arc<CacheApiState>>;
 type EntryPath = Result<Path<(String, String)>, PathRejection>;
-type Parameters = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
 pub(crate) fn service(mesh: AuthMesh, credential: Credential, limits: Limits) -> ListenerService<CacheApiState> {
     let app = Arc::new(CacheApiState {
@@ -99,6 +100,9 @@ fn router(app: Arc<CacheApiState>) -> Router {
 /// Checks the credential, traces the request, limits its time, and forbids caching. Each further layer costs CPU time.
 async fn guard(State(app): SharedState, request: Request, next: Next) -> Response {
     if app.is_authorized(request.headers()) {
+        if let Err(problem) = reject_unsupported_conditions(request.method(), request.headers()) {
+            return no_store(problem.into_response());
+        }
         let deadline = tokio::time::Instant::now() + app.limits.request_timeout;
         let timed_out = || Problem::new(problem::TIMED_OUT, "the request timed out").into_response();
         return no_store(traced_until(deadline, "cache", request, next, timed_out).await);
@@ -116,7 +120,7 @@ impl CacheApiState {
         bearer(headers).is_some_and(|credential| self.credential.matches(credential))
     }
 
-    fn cache(&self, name: &str) -> Result<Cache<Box<RawValue>>, Problem> {
+    fn cache(&self, name: &str) -> Result<JsonCache, Problem> {
         let mut namespaces = self.namespaces.lock();
         if let Some(cache) = namespaces.get(name) {
             return Ok(cache.clone());
@@ -124,6 +128,7 @@ impl CacheApiState {
         let cache = self
             .mesh
             .cache(Namespace::new(name).lifetime(MAX_TTL))
+            .map(remote::without_pacing)
             .map_err(|error| Problem::new(problem::BAD_VALUE, error.to_string()))?;
         if namespaces.len() < MAX_KEPT_HANDLES {
             namespaces.insert(name.to_owned(), cache.clone());
@@ -131,7 +136,7 @@ impl CacheApiState {
         Ok(cache)
     }
 
-    fn entry(&self, path: EntryPath) -> Result<(Cache<Box<RawValue>>, String), Problem> {
+    fn entry(&self, path: EntryPath) -> Result<(JsonCache, String), Problem> {
         let Path((namespace, key)) =
             path.map_err(|_| Problem::new(problem::BAD_VALUE, "the namespace or the key is not valid UTF-8"))?;
         if key.len() > MAX_KEY_BYTES {
@@ -143,14 +148,14 @@ impl CacheApiState {
         Ok((self.cache(&namespace)?, key))
     }
 
-    /// Runs a write once it has a slot. Call this after reading the request, so that a slow client holds no slot.
+    /// Runs a write once it has a turn. Call this after reading the request, so that a slow client holds no turn.
     ///
     /// The write's large future is created only then, so that thousands of waiting requests stay small.
-    async fn run_write<T, F>(&self, cache: &Cache<Box<RawValue>>, write: impl FnOnce() -> F) -> Result<T, Problem>
+    async fn run_write<T, F>(&self, cache: &JsonCache, write: impl FnOnce() -> F) -> Result<T, Problem>
     where
         F: Future<Output = Result<T, Problem>>,
     {
-        let Some(_slot) = self.write_limit.admit().await else {
+        let Some(_turn) = self.write_limit.admit().await else {
             count_refusal(cache);
             return Err(too_many_writes());
         };
@@ -158,65 +163,24 @@ impl CacheApiState {
     }
 }
 
-#[derive(Debug, Default)]
-struct QueryOptions {
-    ttl: Option<Duration>,
-    tags: Vec<String>,
-    /// The amount to add to a counter.
-    by: Option<i64>,
-}
-
-impl QueryOptions {
-    /// Accepts only the parameters in `allowed_names`. Only `tag` may be repeated.
-    fn read(query: Parameters, allowed_names: &[&str]) -> Result<Self, Problem> {
-        let reject = |detail: String| Problem::new(problem::QUERY, detail);
-        let Query(pairs) = query.map_err(|_| reject("the query is malformed".to_owned()))?;
-        let mut options = Self::default();
-        for (name, value) in pairs {
-            let is_within_limit = match name.as_str() {
-                name if !allowed_names.contains(&name) => {
-                    return Err(reject(format!(
-                        "the query may contain only {}",
-                        allowed_names.join(", ")
-                    )));
-                }
-                "tag" if value.is_empty() => return Err(reject("`tag` is empty".to_owned())),
-                "tag" => {
-                    options.tags.push(value);
-                    options.tags.len() <= MAX_TAGS
-                }
-                "by" => {
-                    let by = value
-                        .parse()
-                        .map_err(|_| reject("`by` must be an integer".to_owned()))?;
-                    options.by.replace(by).is_none()
-                }
-                _ => {
-                    let ttl = parse_duration(&value).map_err(|reason| reject(format!("`ttl` {reason}")))?;
-                    if ttl.is_zero() || ttl > MAX_TTL {
-                        return Err(reject("`ttl` must be greater than 0 and at most 24h".to_owned()));
-                    }
-                    options.ttl.replace(ttl).is_none()
-                }
-            };
-            if !is_within_limit {
-                return Err(reject(format!("the query contains `{name}` too many times")));
-            }
-        }
-        Ok(options)
-    }
-}
-
 async fn read(State(app): SharedState, path: EntryPath) -> Result<Response, Problem> {
     let (cache, key) = app.entry(path)?;
-    if let Some(value) = cache.get(&key).await {
-        return Ok(([(CONTENT_TYPE, "application/json")], value.get().to_owned()).into_response());
+    match remote::look_up(&cache, key.as_bytes()).await {
+        Lookup::Value(value) => Ok(([(CONTENT_TYPE, "application/json")], value.get().to_owned()).into_response()),
+        Lookup::Counter(count) => Ok(Json(count).into_response()),
+        Lookup::Absent(ticket) => {
+            let problem = Problem::new(problem::NOT_FOUND, "the cache has no value for this key");
+            Ok(([(FILL_HEADER, base64url::encode(&ticket))], problem).into_response())
+        }
+        Lookup::Unknown => Err(unknown_value()),
     }
-    // The key may name a counter instead. If Redis is unavailable, report a miss, as for values.
-    match cache.counter(&key).await {
-        Ok(Some(count)) => Ok(Json(count).into_response()),
-        _ => Err(Problem::new(problem::NOT_FOUND, "the cache has no value for this key")),
-    }
+}
+
+fn unknown_value() -> Problem {
+    Problem::new(
+        problem::STORE_UNAVAILABLE,
+        "this node cannot tell now whether the key has a value: try again",
+    )
 }
 
 async fn write(
@@ -227,7 +191,7 @@ async fn write(
     body: Body,
 ) -> Result<Response, Problem> {
     let (cache, key) = app.entry(path)?;
-    let options = QueryOptions::read(query, &["ttl", "tag"])?;
+    let options = QueryOptions::read(query, &["ttl", "tag", "fill"])?;
     let body = axum::body::to_bytes(body, MAX_VALUE_BYTES).await.map_err(|_| {
         Problem::new(
             problem::BODY_TOO_LARGE,
@@ -241,51 +205,72 @@ async fn write(
             "the value is not valid JSON. To store a string, enclose it in double quotes",
         ),
     })?;
-    let entry = CacheValue::new(value).lifetime(options.ttl.unwrap_or(DEFAULT_TTL));
+    let condition = Condition::of_put(&headers, &options)?;
+    let entry = CacheValue::new(value).lifetime(options.ttl());
     let entry = options.tags.into_iter().fold(entry, CacheValue::tag);
-    let is_only_if_absent = is_only_if_absent(&headers)?;
 
     app.run_write(&cache, || async {
-        if !is_only_if_absent {
-            respond_to_insert(insert_with_outcome(&cache, key.as_bytes(), entry).await?)
-        } else if cache.insert_if_absent(key, entry).await? {
-            Ok(StatusCode::NO_CONTENT.into_response())
-        } else {
-            Ok(StatusCode::PRECONDITION_FAILED.into_response())
+        match condition {
+            Condition::Always => insert(&cache, &key, entry).await,
+            Condition::IfAbsent => {
+                let is_stored = cache.counter(&key).await?.is_none() && cache.insert_if_absent(&key, entry).await?;
+                let status = if is_stored {
+                    StatusCode::NO_CONTENT
+                } else {
+                    StatusCode::PRECONDITION_FAILED
+                };
+                Ok(status.into_response())
+            }
+            Condition::Fill(ticket) => match remote::fill_with_ticket(&cache, key.as_bytes(), &ticket, entry).await {
+                Ok(Filled::Stored) => Ok(StatusCode::NO_CONTENT.into_response()),
+                Ok(Filled::Local) => Ok(stored_locally()),
+                Err(FillError::Refused) => Ok(StatusCode::PRECONDITION_FAILED.into_response()),
+                Err(FillError::InvalidTicket) => Err(invalid_ticket()),
+                Err(FillError::Failed) => Err(not_stored()),
+            },
         }
     })
     .await
 }
 
-fn is_only_if_absent(headers: &HeaderMap) -> Result<bool, Problem> {
-    match headers.get(IF_NONE_MATCH).map(HeaderValue::as_bytes) {
-        None => Ok(false),
-        Some(b"*") => Ok(true),
-        Some(_) => Err(Problem::new(
-            problem::BAD_VALUE,
-            "If-None-Match supports only the value *",
+/// Also ends the key's counter, which would return when the value expires.
+async fn insert(cache: &JsonCache, key: &str, entry: CacheValue<Box<RawValue>>) -> Result<Response, Problem> {
+    match insert_with_outcome(cache, key.as_bytes(), entry).await? {
+        InsertOutcome::Stored | InsertOutcome::Superseded => {
+            cache.reset(key).await?;
+            Ok(StatusCode::NO_CONTENT.into_response())
+        }
+        InsertOutcome::Local => {
+            // The response already says that Redis may have got nothing.
+            let _ = cache.reset(key).await;
+            Ok(stored_locally())
+        }
+        InsertOutcome::Held => Err(Problem::new(
+            problem::STORE_UNAVAILABLE,
+            "the value was not stored, because a service is changing the data behind this key: try again",
         )),
+        InsertOutcome::Failed => Err(not_stored()),
     }
 }
 
-fn respond_to_insert(outcome: InsertOutcome) -> Result<Response, Problem> {
-    match outcome {
-        InsertOutcome::Stored | InsertOutcome::Superseded => Ok(StatusCode::NO_CONTENT.into_response()),
-        InsertOutcome::Local => Ok((StatusCode::NO_CONTENT, [("x-authmesh-stored", "local")]).into_response()),
-        InsertOutcome::Failed => Err(Problem::new(
-            problem::STORE_UNAVAILABLE,
-            "Redis failed or was slow, so other nodes may lack the new value: try again",
-        )),
-    }
+fn stored_locally() -> Response {
+    (StatusCode::NO_CONTENT, [("x-authmesh-stored", "local")]).into_response()
+}
+
+fn not_stored() -> Problem {
+    Problem::new(
+        problem::STORE_UNAVAILABLE,
+        "Redis failed or was slow, so the value may not be stored: try again",
+    )
 }
 
 async fn remove(State(app): SharedState, path: EntryPath) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
     app.run_write(&cache, || async {
-        let is_committed = cache.remove(&key).await?;
+        let is_committed = cache.remove(&key).await?.is_committed();
         // The key may also name a counter, which `reset` deletes. If Redis is unavailable, the response says that the
         // change is not committed, so the caller retries.
-        let is_reset = cache.reset(&key).await.is_ok() || app.mesh.health().redis == RedisHealth::NotUsed;
+        let is_reset = cache.reset(&key).await.is_ok();
         Ok(Json(json!(ChangeResult::new(is_committed && is_reset))))
     })
     .await
@@ -303,32 +288,38 @@ async fn invalidate(
     let cache = app.cache(&namespace)?;
 
     app.run_write(&cache, || async {
-        if tags.is_empty() {
-            return Ok(Json(json!(ChangeResult::new(cache.clear().await?))));
-        }
-        let mut is_committed = true;
-        for tag in tags {
-            is_committed &= cache.invalidate_tag(&tag).await?;
-        }
-        Ok(Json(json!(ChangeResult::new(is_committed))))
+        let state = if tags.is_empty() {
+            cache.clear().await?
+        } else {
+            invalidate_tags(&cache, &tags).await?
+        };
+        Ok(Json(json!(ChangeResult::new(state.is_committed()))))
     })
     .await
 }
 
-/// Needs no slot: like a read, it is one call to Redis that no other node has to apply.
+/// Needs no turn: like a read, it is nothing that other nodes have to apply.
 async fn increment(State(app): SharedState, path: EntryPath, query: Parameters) -> Result<impl IntoResponse, Problem> {
     let (cache, key) = app.entry(path)?;
     let options = QueryOptions::read(query, &["by", "ttl"])?;
-    let ttl = options.ttl.unwrap_or(DEFAULT_TTL);
-    let value = cache.increment(key, options.by.unwrap_or(1), ttl).await?;
+    // The value would hide the counter from every read.
+    if remote::has_value(&cache, key.as_bytes())
+        .await
+        .ok_or_else(unknown_value)?
+    {
+        return Err(Problem::new(
+            problem::NOT_A_COUNTER,
+            "the key has a value, which cannot be incremented. To reset a counter, DELETE its key instead of storing 0",
+        ));
+    }
+    let value = cache.increment(key, options.by.unwrap_or(1), options.ttl()).await?;
     Ok(Json(json!({ "value": value })))
 }
 
-impl From<CacheError<()>> for Problem {
-    fn from(error: CacheError<()>) -> Self {
+impl From<CacheError> for Problem {
+    fn from(error: CacheError) -> Self {
         match error {
-            // The node did not accept the invalidation, for example because it is busy.
-            CacheError::Statement(error) => error.into(),
+            CacheError::ShutDown => Self::new(problem::SHUTTING_DOWN, "the node is shutting down"),
             CacheError::Store(_) => Self::new(problem::STORE_UNAVAILABLE, "Redis is unavailable: try again"),
             CacheError::Undecided => Self::new(
                 problem::STORE_UNAVAILABLE,

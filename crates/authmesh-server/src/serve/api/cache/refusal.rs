@@ -2,14 +2,12 @@
 
 use std::sync::LazyLock;
 
-use authmesh_core::Cache;
-use authmesh_core::internal::count_refusal;
+use authmesh_core::internal::remote::count_refusal;
 use axum::body::{Body, Bytes};
 use axum::response::Response;
 use http::{Extensions, Method, Request};
-use serde_json::value::RawValue;
 
-use super::CacheApiState;
+use super::{CacheApiState, JsonCache};
 use crate::serve::api::rest::problem::{self, Problem};
 use crate::serve::base::replies::no_store;
 use crate::serve::listener::body::RequestBody;
@@ -44,7 +42,7 @@ impl FastPath for CacheApiState {
 
 impl CacheApiState {
     /// `None` for a namespace that has no kept handle or is percent-encoded, which the router handles.
-    fn existing_cache(&self, path: &str) -> Option<Cache<Box<RawValue>>> {
+    fn existing_cache(&self, path: &str) -> Option<JsonCache> {
         let name = path.strip_prefix("/v1/cache/")?.split('/').next()?;
         self.namespaces.lock().get(name).cloned()
     }

@@ -66,6 +66,8 @@ kinds! {
         "No member has this incarnation ID.";
     MEMBER_LIVE: "member-live", CONFLICT,
         "You asked to remove a member that is live, or that is the node that received the request. Nothing changed.";
+    NOT_A_COUNTER: "not-a-counter", CONFLICT,
+        "A request to the cache API increments a key that has a value. Nothing changed.";
     UNKNOWN_ISSUER: "unknown-issuer", UNPROCESSABLE_ENTITY,
         "The issuer is not configured on this node.";
     KEY_NOT_FOUND: "key-not-found", UNPROCESSABLE_ENTITY,

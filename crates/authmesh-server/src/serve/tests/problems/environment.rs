@@ -10,7 +10,7 @@ use authmesh_core::proto::member::MemberRecord;
 use authmesh_core::proto::statement::KINDS;
 use authmesh_core::proto::time::Unix;
 use authmesh_core::proto::wire;
-use authmesh_testkit::{Faulty, Op};
+use authmesh_testkit::{Faulty, Op, Reply};
 use parking_lot::Mutex;
 use rcgen::KeyPair;
 use tempfile::TempDir;
@@ -101,6 +101,14 @@ impl Environment {
         self.l2.faults().clear();
         if new.is_redis_full {
             self.l2.faults().all().fail_with(PortError::Full("OOM".into()));
+        }
+        if new.is_redis_evicting {
+            let reads_and_inserts = self.l2.faults().on([Op::ReadValue, Op::InsertIfAbsent]);
+            reads_and_inserts.alter(|_, reply| match reply {
+                Reply::Read(Ok(read)) => read.value = None,
+                Reply::Flag(Ok(is_stored)) => *is_stored = true,
+                _ => {}
+            });
         }
         self.registrations.faults().clear();
         if new.is_redis_slow {

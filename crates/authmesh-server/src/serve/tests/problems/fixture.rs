@@ -344,7 +344,7 @@ impl Fixture {
                 let loaded = std::future::ready(if is_down { Err(()) } else { Ok(step) });
                 assert_eq!(cache.get_or_load(name, || loaded).await.is_err(), is_down);
                 if self.conditions.lock().is_flooded_with_writes {
-                    authmesh_core::internal::count_refusal(&cache);
+                    authmesh_core::internal::remote::count_refusal(&cache);
                 }
             }
             Traffic::Revocations if step == 0 => drop(mesh.revoke(Subject::new(PARTNER, name)).await),

@@ -21,6 +21,7 @@ use authmesh_core::proto::log::LogEntry;
 pub(super) struct Conditions {
     pub(super) is_redis_down: bool,
     pub(super) is_redis_slow: bool,
+    pub(super) is_redis_evicting: bool,
     pub(super) are_commits_refused: bool,
     pub(super) is_gossip_cut: bool,
     pub(super) is_gossip_tcp_blocked: bool,

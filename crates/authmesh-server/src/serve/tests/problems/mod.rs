@@ -34,6 +34,7 @@ const CASES: &[Case] = &[
     ("redis_primary_isolated", "its replicas", Traffic::None, |c| c.are_replicas_lost = true),
     ("replication_unsafe", "rejects WAIT", Traffic::None, |c| c.is_wait_denied = true),
     ("redis_full", "OOM", Traffic::CacheReads, |c| c.is_redis_full = true),
+    ("redis_evicting", "values are gone", Traffic::CacheReads, |c| c.is_redis_evicting = true),
     ("gossip_unreachable", "UDP", Traffic::None, |c| c.is_gossip_cut = true),
     ("gossip_sync_failing", "TCP connections to it fail", Traffic::NoneSinceStart, |c| c.is_gossip_tcp_blocked = true),
     ("member_outdated", "current protocol", Traffic::None, |c| c.is_member_outdated = true),
