@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use authmesh::axum::Auth;
 use authmesh::prelude::*;
-use authmesh::{AuthMesh, Cache, CacheValue, Namespace};
+use authmesh::{AuthMesh, Cache, CacheValue, ChangeResult, Namespace};
 use authmesh_examples::{Error, Login, listen, stop, try_this};
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -93,7 +93,8 @@ async fn rename(State(app): State<App>, auth: Auth<Claims>, name: String) -> Sta
     let user = key(&auth);
     let database = Arc::clone(&app.database);
     let changed = user.clone();
-    let change = move || async move { database.write(&changed, name) };
+    // This database changes nothing after an error, so the key can be cached again at once.
+    let change = move || async move { ChangeResult::new(database.write(&changed, name)).definite_if(|_| true) };
     match app.profiles.write([&user], change).await {
         // `write` itself has worked, but the database has refused.
         Ok(written) if written.result().is_err() => StatusCode::UNPROCESSABLE_ENTITY,

@@ -3,7 +3,6 @@
 //! `DATABASE_URL=postgres://... cargo run -p authmesh-examples --example postgres_cache`. It creates the tables
 //! `example_names` and `example_prices`. The guide is `docs/cache-data.md`.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,28 +31,26 @@ struct App {
     pool: PgPool,
 }
 
-type Commit = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
-
 /// A missing row is `Ok(None)`. With `fetch_one` it would be an error, and the cache would serve the deleted name.
-async fn load_name(pool: PgPool, user: String) -> Result<Option<String>, Arc<sqlx::Error>> {
+async fn load_name(pool: PgPool, user: String) -> Result<Option<String>, sqlx::Error> {
     let query = sqlx::query_scalar("SELECT name FROM example_names WHERE id = $1").bind(user);
-    Ok(query.fetch_optional(&pool).await?)
+    query.fetch_optional(&pool).await
 }
 
-async fn load_names(pool: PgPool, users: Vec<String>) -> Result<Vec<(String, String)>, Arc<sqlx::Error>> {
+async fn load_names(pool: PgPool, users: Vec<String>) -> Result<Vec<(String, String)>, sqlx::Error> {
     let query = sqlx::query_as("SELECT id, name FROM example_names WHERE id = ANY($1)").bind(users);
-    Ok(query.fetch_all(&pool).await?)
+    query.fetch_all(&pool).await
 }
 
-async fn load_list(pool: PgPool, page: u32) -> Result<CacheValue<Vec<String>>, Arc<sqlx::Error>> {
+async fn load_list(pool: PgPool, page: u32) -> Result<CacheValue<Vec<String>>, sqlx::Error> {
     let query = sqlx::query_scalar("SELECT id FROM example_names ORDER BY name, id LIMIT 50 OFFSET 50 * $1");
     let users = query.bind(i64::from(page)).fetch_all(&pool).await?;
     Ok(CacheValue::new(users).tag(ALL_LISTS))
 }
 
-async fn load_prices(pool: PgPool, ids: Vec<String>) -> Result<Vec<(String, i64)>, Arc<sqlx::Error>> {
+async fn load_prices(pool: PgPool, ids: Vec<String>) -> Result<Vec<(String, i64)>, sqlx::Error> {
     let query = sqlx::query_as("SELECT id::text, cents FROM example_prices WHERE id = ANY($1::bigint[])").bind(ids);
-    Ok(query.fetch_all(&pool).await?)
+    query.fetch_all(&pool).await
 }
 
 /// Other readers see the change only at the commit, so only the commit runs inside the writes.
@@ -62,12 +59,13 @@ async fn save_name(App { names, lists, pool, .. }: App, user: String, name: Stri
     let mut transaction = pool.begin().await?;
     query.bind(&user).bind(name).execute(&mut *transaction).await?;
 
-    let write_row = || async move { names.write([user], || transaction.commit()).await };
-    let row_written = lists.write_tagged([], [ALL_LISTS], write_row).await?.into_result()?;
-    Ok(row_written.into_result()?)
+    let write_row = || async move {
+        names.write([user], || transaction.commit()).await?.into_result()?;
+        Ok::<_, Error>(())
+    };
+    lists.write_tagged([], [ALL_LISTS], write_row).await?.into_result()
 }
 
-/// One `write` takes at most 64 keys, so the writes are nested, and the innermost one commits.
 async fn save_prices(App { prices, pool, .. }: App, ids: Vec<i64>, cents: i64) -> Result<(), Error> {
     let query = sqlx::query(
         "INSERT INTO example_prices SELECT DISTINCT unnest($1), $2 ON CONFLICT (id) DO UPDATE SET cents = $2",
@@ -75,13 +73,9 @@ async fn save_prices(App { prices, pool, .. }: App, ids: Vec<i64>, cents: i64) -
     let mut transaction = pool.begin().await?;
     query.bind(&ids).bind(cents).execute(&mut *transaction).await?;
 
-    let mut commit: Commit = Box::pin(async move { Ok(transaction.commit().await?) });
-    for chunk in ids.chunks(64) {
-        let keys: Vec<String> = chunk.iter().map(i64::to_string).collect();
-        let prices = prices.clone();
-        commit = Box::pin(async move { prices.write(keys, || commit).await?.into_result() });
-    }
-    commit.await
+    let keys = ids.iter().map(i64::to_string);
+    prices.write(keys, || transaction.commit()).await?.into_result()?;
+    Ok(())
 }
 
 fn unavailable(error: impl std::fmt::Display) -> StatusCode {

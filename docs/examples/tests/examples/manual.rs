@@ -268,6 +268,18 @@ async fn own_data(mesh: &AuthMesh) -> Result<Json<Profile>, Error> {
     Ok(Json((*profile).clone()))
 }
 
+async fn definite_error(names: Cache<String>, transaction: sqlx::PgTransaction<'static>) -> Result<(), Error> {
+    use authmesh::ChangeResult;
+
+    let is_rejection = |error: &sqlx::Error| {
+        error
+            .as_database_error()
+            .is_some_and(|error| error.is_unique_violation())
+    };
+    let change = move || async move { ChangeResult::new(transaction.commit().await).definite_if(is_rejection) };
+    Ok(names.write(["alice"], change).await?.into_result()?)
+}
+
 /// What the service had before authmesh.
 #[derive(Clone)]
 struct User {
@@ -434,8 +446,8 @@ fn rust_code_of_the_manual_is_compiled() {
         let text = fs::read_to_string(&page).unwrap();
         for block in text.split("```rust,ignore\n").skip(1) {
             let block = block.split("```").next().unwrap();
-            // Whole programs are compiled and run as printed.
-            if block.contains("fn main()") {
+            // These whole programs are compiled and run as printed.
+            if block.contains("fn main()") && page.ends_with("rust/sdk.md") {
                 continue;
             }
             assert!(

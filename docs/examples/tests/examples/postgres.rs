@@ -67,7 +67,7 @@ async fn a_new_name_changes_its_row_and_the_lists() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn one_transaction_changes_more_rows_than_one_write_takes() {
+async fn one_write_covers_the_rows_of_a_large_transaction() {
     let database = Postgres::start().await;
     let login = Login::Embedded(TestIssuer::new());
     let token = login.token("alice", "profile", "s1");
