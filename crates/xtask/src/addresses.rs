@@ -34,7 +34,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
     rules::check_files(workspace, check)
 }
 
-fn check(path: &str, text: &str) -> Vec<Finding> {
+fn check(_path: &str, text: &str) -> Vec<Finding> {
     let find_problem = |line: &str| {
         if !line.contains(PROJECT_NAME) {
             return None;
@@ -49,15 +49,9 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
             is_registry_dependency(line) || REGISTRY_COMMANDS.iter().any(|command| fetches_our_crate(line, command));
         is_fetched.then(|| "this gets another project's crate from crates.io: name a path in the clone".to_owned())
     };
-    let lines = text.lines().enumerate();
+    let lines = (1..).zip(text.lines());
     lines
-        .filter_map(|(index, line)| {
-            Some(Finding {
-                path: path.to_owned(),
-                line: index + 1,
-                message: find_problem(line)?,
-            })
-        })
+        .filter_map(|(number, line)| Some((number, find_problem(line)?)))
         .collect()
 }
 
@@ -139,7 +133,7 @@ mod tests {
             let address = address.replace("{}", PROJECT_NAME);
             let found = check("Cargo.toml", &format!("[package]\nrepository = \"{address}\"\n"));
             assert_eq!(found.len(), 1, "{address}");
-            assert_eq!(found[0].line, 2);
+            assert_eq!(found[0].0, 2);
         }
     }
 

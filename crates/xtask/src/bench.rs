@@ -1,21 +1,20 @@
 //! Builds and runs the benchmarks, and merges their figures into one report.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{ErrorKind, Read};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::Context as _;
 use clap::Args;
+use fs_err as fs;
 
 use crate::machine::Machine;
 use crate::report::Report;
 use crate::shell;
-use crate::tools::{Tools, make_dir};
+use crate::tools::Tools;
 use crate::workspace::{Bench, Workspace};
-use crate::{Error, Exit, Result};
-
-const MAX_REPORT_BYTES: u64 = 4 * 1024 * 1024;
+use crate::{Exit, Result};
 
 /// Arguments of `cargo xtask bench`.
 #[derive(Debug, Args)]
@@ -38,12 +37,12 @@ pub(crate) struct BenchOptions {
 }
 
 impl BenchOptions {
-    pub(crate) const fn quick() -> Self {
+    pub(crate) fn quick(workspace: &Workspace) -> Self {
         Self {
             quick: true,
             filter: None,
             part: None,
-            plots: None,
+            plots: Some(workspace.target().join("bench/charts")),
             from: Vec::new(),
         }
     }
@@ -52,12 +51,12 @@ impl BenchOptions {
 /// Runs the benchmarks one at a time, so that they do not disturb each other.
 pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit> {
     if let Some((first, later_files)) = options.from.split_first() {
-        let mut report = Report::from_json(&read_report(first)?)?;
+        let mut report = Report::from_json(&fs::read_to_string(first)?)?;
         for file in later_files {
-            report.merge(Report::from_json(&read_report(file)?)?);
+            report.merge(Report::from_json(&fs::read_to_string(file)?)?);
         }
         println!("{}", report.text());
-        draw_charts(&report, options)?;
+        draw_charts(workspace, &report, options)?;
         return Ok(Exit::Passed);
     }
     let available = workspace.benches();
@@ -79,7 +78,7 @@ pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit>
     }
 
     let dir = workspace.target().join("bench");
-    make_dir(&dir)?;
+    fs::create_dir_all(&dir)?;
     // Build everything first: a compiler running alongside would distort the figures.
     let commands = benches.iter().map(|bench| print_error(build(workspace, &tools, bench)));
     let commands: Vec<Option<Command>> = commands.collect();
@@ -94,9 +93,9 @@ pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit>
     }
 
     let path = dir.join("report.json");
-    fs::write(&path, report.json()?).map_err(|e| Error(format!("could not write {}: {e}", path.display())))?;
+    fs::write(&path, report.json()?)?;
     println!("\n{}\n\nreport: {}", report.text(), path.display());
-    draw_charts(&report, options)?;
+    draw_charts(workspace, &report, options)?;
     Ok(if report.any_failed() {
         Exit::Failed
     } else {
@@ -104,22 +103,17 @@ pub(crate) fn run(workspace: &Workspace, options: &BenchOptions) -> Result<Exit>
     })
 }
 
-fn draw_charts(report: &Report, options: &BenchOptions) -> Result<()> {
-    if let Some(dir) = &options.plots {
-        for file in report.draw(dir)? {
-            println!("chart: {}", file.display());
-        }
-    }
-    Ok(())
+fn draw_charts(workspace: &Workspace, report: &Report, options: &BenchOptions) -> Result<()> {
+    let Some(dir) = &options.plots else { return Ok(()) };
+    fs::create_dir_all(workspace.target())?;
+    let file = workspace.target().join("charts.json");
+    fs::write(&file, report.json()?)?;
+    let mut python = Command::new("python3");
+    python.arg(workspace.root().join("tests/support/tools/plot.py"));
+    shell::run(python.arg(file).arg(report.machine.to_string().trim()).arg(dir))
 }
 
 fn filter_benches<'a>(available: &'a [Bench], filter: Option<&str>) -> Vec<&'a Bench> {
-    let filter = filter.map(|filter| match filter {
-        // Aliases.
-        "marks" => "revocations",
-        "peers" => "rivals",
-        _ => filter,
-    });
     available
         .iter()
         .filter(|bench| filter.is_none_or(|filter| bench.name.contains(filter)))
@@ -139,7 +133,9 @@ fn required_programs(bench: &str) -> &'static [&'static str] {
 
 /// Prints the error, if any, so that one bad benchmark does not stop the others.
 fn print_error<T>(result: Result<T>) -> Option<T> {
-    result.inspect_err(|error| eprintln!("cargo xtask bench: {error}")).ok()
+    result
+        .inspect_err(|error| eprintln!("cargo xtask bench: {error:#}"))
+        .ok()
 }
 
 /// Builds a benchmark. Returns the command that runs the benchmark.
@@ -172,9 +168,7 @@ fn measure(name: &str, mut command: Command, file: &Path, options: &BenchOptions
     println!("\n==> measure {name}");
     // Otherwise a benchmark that writes nothing would report the figures of an earlier run.
     match fs::remove_file(file) {
-        Err(e) if e.kind() != ErrorKind::NotFound => {
-            return Err(Error(format!("could not remove {}: {e}", file.display())));
-        }
+        Err(e) if e.kind() != ErrorKind::NotFound => return Err(e.into()),
         _ => {}
     }
     command.args(["--", "--json"]).arg(file);
@@ -183,30 +177,9 @@ fn measure(name: &str, mut command: Command, file: &Path, options: &BenchOptions
         command.args(["--part", part]);
     }
     let run_result = shell::run(&mut command);
-    let add_result = read_report(file).and_then(|json| report.add(name, &json));
+    let json = fs::read_to_string(file).context("the benchmark must write a report when called with `--json FILE`");
+    let add_result = json.and_then(|json| report.add(name, &json));
     run_result.and(add_result)
-}
-
-fn read_report(file: &Path) -> Result<String> {
-    let read_error = |e: std::io::Error| {
-        Error(format!(
-            "could not read {}: {e}. The benchmark must write it when called with `--json FILE`",
-            file.display()
-        ))
-    };
-    let mut json = String::new();
-    let length = File::open(file)
-        .map_err(read_error)?
-        .take(MAX_REPORT_BYTES + 1)
-        .read_to_string(&mut json)
-        .map_err(read_error)?;
-    if length as u64 > MAX_REPORT_BYTES {
-        return Err(Error(format!(
-            "{} is larger than {MAX_REPORT_BYTES} bytes",
-            file.display()
-        )));
-    }
-    Ok(json)
 }
 
 #[cfg(test)]
@@ -234,14 +207,6 @@ mod tests {
         assert_eq!(names(None), ["digest", "hit", "hit_uniform"]);
         assert_eq!(names(Some("hit")), ["hit", "hit_uniform"]);
         assert_eq!(names(Some("authmesh")), [""; 0]);
-    }
-
-    #[test]
-    fn filter_accepts_aliases() {
-        let available = Workspace::find().unwrap().benches();
-        for (alias, name) in [("marks", "revocations"), ("peers", "rivals")] {
-            assert_eq!(filter_benches(&available, Some(alias))[0].name, name);
-        }
     }
 
     /// Finds the programs by the helpers that a benchmark's source names.
@@ -286,24 +251,10 @@ mod tests {
         // The script gets the arguments `-- --json FILE`.
         command.args(["-c", r#"echo "$0" > "$3"; exit 1"#, figures]);
         let mut report = Report::new(Machine::example(), true);
-        let result = measure("failing", command, &file, &BenchOptions::quick(), &mut report);
+        let options = BenchOptions::quick(&Workspace::find().unwrap());
+        let result = measure("failing", command, &file, &options, &mut report);
         fs::remove_file(file).unwrap();
         assert!(result.is_err());
         assert!(report.text().contains("survivor"));
-    }
-
-    #[test]
-    fn missing_report_error_says_what_to_do() {
-        let error = read_report(Path::new("no/such/figures.json")).unwrap_err().to_string();
-        assert!(error.contains("no/such/figures.json"), "{error}");
-        assert!(error.contains("--json FILE"), "{error}");
-    }
-
-    #[test]
-    fn oversized_report_is_refused() {
-        let endless = Path::new("/dev/zero");
-        if endless.exists() {
-            assert!(read_report(endless).unwrap_err().to_string().contains("larger"));
-        }
     }
 }

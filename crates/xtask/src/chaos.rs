@@ -2,48 +2,28 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 
-use clap::Args;
-
 use crate::previous::{self, Profile};
 use crate::shell;
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result};
-
-/// Arguments of `cargo xtask chaos`.
-#[derive(Debug, Args)]
-#[command(disable_help_flag = true)]
-pub(crate) struct ChaosOptions {
-    /// Passed on to the chaos suite, which also prints its own `--help`.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-    arguments: Vec<String>,
-}
+use crate::{Exit, Result};
 
 /// Flags with which the suite runs no scenario, so that it needs no server build. `--from` converts an old report.
 const NO_SCENARIO_FLAGS: [&str; 4] = ["--help", "-h", "--list", "--from"];
 
 const PREVIOUS_VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
 
-impl ChaosOptions {
-    fn has_flag(&self, flag: &str) -> bool {
-        self.arguments.iter().any(|argument| argument == flag)
-    }
-}
-
 pub(crate) fn run_busy(workspace: &Workspace) -> Result<Exit> {
     let seed = RandomState::new().hash_one(());
-    let arguments = vec!["--only=busy".to_owned(), format!("--seed={seed}")];
+    let arguments = ["--only=busy".to_owned(), format!("--seed={seed}")];
     println!("    to repeat it: cargo xtask chaos {}", arguments.join(" "));
-    run(workspace, &ChaosOptions { arguments })
-}
-
-pub(crate) fn run_all(workspace: &Workspace) -> Result<Exit> {
-    run(workspace, &ChaosOptions { arguments: Vec::new() })
+    run(workspace, &arguments)
 }
 
 /// Builds the server and the suite, then runs the suite. Its output and exit code are passed through.
-pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit> {
-    let runs_scenarios = !NO_SCENARIO_FLAGS.iter().any(|flag| options.has_flag(flag));
+pub(crate) fn run(workspace: &Workspace, arguments: &[String]) -> Result<Exit> {
+    let has_flag = |flag: &str| arguments.iter().any(|argument| argument == flag);
+    let runs_scenarios = !NO_SCENARIO_FLAGS.iter().any(|flag| has_flag(flag));
     // The suite needs the same external programs as `cargo xtask soak`.
     let tools = if runs_scenarios {
         Tools::prepare(workspace, Task::Soak)?
@@ -63,19 +43,12 @@ pub(crate) fn run(workspace: &Workspace, options: &ChaosOptions) -> Result<Exit>
     };
     let mut suite = tools.program(workspace, workspace.target().join(profile).join("chaos"));
     suite.env("AUTHMESH_BIN", workspace.target().join("release/authmesh"));
-    if runs_scenarios && options.has_flag("--all") && std::env::var_os(PREVIOUS_VARIABLE).is_none() {
+    if runs_scenarios && has_flag("--all") && std::env::var_os(PREVIOUS_VARIABLE).is_none() {
         let server = previous::build_last_release(workspace, &tools, Profile::Release)?;
         suite.env(PREVIOUS_VARIABLE, server);
     }
 
-    let status = suite.args(&options.arguments).status();
-    let status = status.map_err(|error| Error(format!("could not start the chaos suite: {error}")))?;
-    Ok(match status.code() {
-        Some(0) => Exit::Passed,
-        // The caller must first install a tool or correct an argument.
-        Some(2) => Exit::Unusable,
-        _ => Exit::Failed,
-    })
+    shell::run_suite(suite.args(arguments))
 }
 
 /// Whatever the report measures is a release build. Separate builds keep the suite's features out of the server.

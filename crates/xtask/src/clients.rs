@@ -51,8 +51,7 @@ impl Client {
 
     fn run_quick_tests(&self, workspace: &Workspace, tools: &Tools) -> Result<Outcome> {
         for &(program, argument, oldest @ [major, minor]) in self.needs {
-            let output = capture(tools.program(workspace, program).arg(argument));
-            if output.ok().and_then(|output| parse_version(&output.stdout)) < Some(oldest) {
+            if shell::version(tools.program(workspace, program).arg(argument)) < Some(oldest) {
                 let reason = format!("`{program}` {major}.{minor} or newer is not installed");
                 return Ok(Outcome::Skipped(reason));
             }
@@ -93,23 +92,9 @@ pub(crate) fn test_runtimes(workspace: &Workspace, tools: &Tools) -> Result<()> 
     results.fold(Ok(()), Result::and)
 }
 
-/// The major and the minor version in the output of a program.
-fn parse_version(text: &str) -> Option<[u32; 2]> {
-    let mut numbers = text.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse);
-    Some([numbers.next()?, numbers.next()?])
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_version_of_each_language_is_parsed() {
-        assert_eq!(parse_version("Python 3.11.7\n"), Some([3, 11]));
-        assert_eq!(parse_version("v20.9.2\n"), Some([20, 9]));
-        assert_eq!(parse_version("go version go1.26rc1 linux/amd64"), Some([1, 26]));
-        assert_eq!(parse_version(""), None);
-    }
 
     #[test]
     fn only_a_missing_or_old_language_skips_the_tests() {

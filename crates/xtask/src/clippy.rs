@@ -10,12 +10,13 @@
 
 use std::process::Command;
 
+use anyhow::anyhow;
 use serde_json::Value;
 
+use crate::Result;
 use crate::shell::{self, CommandOutput, capture, command_line};
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 /// Selects every target. `--tests` omits the test programs that `cargo test` does not run by default. `--all-targets`
 /// would also compile each library and program without tests a second time, as a benchmark.
@@ -72,8 +73,8 @@ fn lint_all_targets(cargo: impl Fn() -> Command) -> Result<()> {
     }
     match (findings.len(), has_built) {
         (0, true) => Ok(()),
-        (0, false) => Err(Error("the build failed".into())),
-        (count, _) => Err(Error(format!("warnings and errors: {count}"))),
+        (0, false) => Err(anyhow!("the build failed")),
+        (count, _) => Err(anyhow!("warnings and errors: {count}")),
     }
 }
 

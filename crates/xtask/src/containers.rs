@@ -1,12 +1,13 @@
 //! Tests the container image in Podman, with a debug build of the server in place of the slow build of a release.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
+use fs_err as fs;
+
 use crate::machine::cpu_count;
-use crate::tools::{Tools, make_dir};
+use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result, shell};
+use crate::{Result, shell};
 
 /// With `--workspace`, cargo reuses the builds of the other test commands.
 const TESTS: [&str; 2] = ["--workspace", "--test=soak"];
@@ -41,9 +42,8 @@ fn build_static_server(workspace: &Workspace, tools: &Tools, folder: &Path) -> R
             .args(["--", "-Ctarget-feature=+crt-static", "-Cstrip=symbols"]),
     )?;
 
-    make_dir(folder)?;
-    let built = workspace.debug_program("authmesh");
+    fs::create_dir_all(folder)?;
     let copy = folder.join("authmesh");
-    fs::copy(&built, &copy).map_err(|error| Error(format!("could not copy {}: {error}", built.display())))?;
+    fs::copy(workspace.debug_program("authmesh"), &copy)?;
     Ok(copy)
 }

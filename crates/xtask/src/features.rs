@@ -4,10 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::shell::capture;
+use anyhow::ensure;
+
+use crate::Result;
+use crate::shell;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 /// The package that turns on the tests' features in every build. It has no code, so it is left out of the comparison.
 /// The final space ends the name in the output of `cargo tree`.
@@ -17,11 +19,7 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let list = |selection: &[&str]| {
         let mut tree = tools.cargo(workspace);
         tree.args(["tree", "--locked", "--prefix=none", "--format={p} with [{f}]"]);
-        let output = capture(tree.args(selection))?;
-        match output.ok {
-            true => Ok(output.stdout),
-            false => Err(Error(format!("`cargo tree` failed:\n{}", output.stderr))),
-        }
+        shell::read(tree.args(selection))
     };
 
     let server = list(&[
@@ -31,13 +29,9 @@ pub(crate) fn check(workspace: &Workspace, tools: &Tools) -> Result<()> {
     ])?;
     let programs = server + &list(&["--edges=no-dev", "--package=xtask"])?;
     let differences = find_differences(&programs, &list(&["--workspace"])?);
-    match differences.is_empty() {
-        true => Ok(()),
-        false => Err(Error(format!(
-            "add the missing features to tests/support/features/Cargo.toml:\n{}",
-            differences.join("\n")
-        ))),
-    }
+    let advice = "add the missing features to tests/support/features/Cargo.toml";
+    ensure!(differences.is_empty(), "{advice}:\n{}", differences.join("\n"));
+    Ok(())
 }
 
 /// Describes each package whose features differ between `programs` and `tests`. Both are outputs of `cargo tree`.

@@ -7,16 +7,18 @@
 
 use std::process::Command;
 
+use anyhow::{anyhow, ensure};
+
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result, shell};
+use crate::{Result, shell};
 
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
 const SECONDS_PER_TARGET: u32 = 30;
 
 /// Runs the targets in `tests/fuzz`.
 pub(crate) fn run_rust(workspace: &Workspace, tools: &Tools) -> Result<()> {
-    let program = tools.install_crate(workspace, "cargo-fuzz", CARGO_FUZZ_VERSION)?;
+    let program = tools.install_crate(workspace, "cargo-fuzz", CARGO_FUZZ_VERSION, None)?;
     let cargo_fuzz = |subcommand: &str| {
         let mut command = tools.program_in(&workspace.root().join("tests/fuzz"), &program);
         command.args([subcommand, "--fuzz-dir=."]);
@@ -50,16 +52,13 @@ pub(crate) fn run_go(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 /// Runs each target that `list` prints. A finding does not stop the other targets.
 fn run_targets(mut list: Command, fuzz: impl Fn(&str) -> Command) -> Result<()> {
-    let output = shell::capture(&mut list)?;
+    let output = shell::read(&mut list)?;
     // Go ends its list with a summary.
-    let mut targets: Vec<_> = output.stdout.lines().filter(|line| !line.contains(' ')).collect();
-    if !output.ok || targets.is_empty() {
-        let command = shell::command_line(&list);
-        return Err(Error(format!("`{command}` lists no target: {}", output.stderr)));
-    }
+    let mut targets: Vec<_> = output.lines().filter(|line| !line.contains(' ')).collect();
+    ensure!(!targets.is_empty(), "`{}` lists no target", shell::command_line(&list));
     targets.retain(|target| shell::run(&mut fuzz(target)).is_err());
     match targets.as_slice() {
         [] => Ok(()),
-        failed => Err(Error(format!("see above for {}", failed.join(", ")))),
+        failed => Err(anyhow!("see above for {}", failed.join(", "))),
     }
 }

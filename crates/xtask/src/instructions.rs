@@ -3,14 +3,16 @@
 //! The program `hit-probe` causes hits in the L1 cache, and `endpoint-probe` causes them through each endpoint of the
 //! server. Neither count includes the start-up.
 
-use std::fs;
 use std::path::Path;
 
-use crate::shell::{CommandOutput, capture};
+use anyhow::{Context as _, anyhow};
+use fs_err as fs;
+
+use crate::Result;
+use crate::shell;
 use crate::steps::Outcome;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 const LIMITS_FILE: &str = "tests/benches/costs/instructions.limit";
 
@@ -33,7 +35,7 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
         }
         Ok(compare_with_limits(&counts, &limits))
     });
-    outcome.unwrap_or_else(|error| Outcome::Failed(error.to_string()))
+    outcome.unwrap_or_else(Outcome::from)
 }
 
 fn compare_with_limits(counts: &InstructionCounts, limits: &InstructionCounts) -> Outcome {
@@ -65,11 +67,8 @@ fn count_endpoint_hits(workspace: &Workspace, tools: &Tools) -> Result<Instructi
     probe
         .current_dir(workspace.target())
         .env("AUTHMESH_BIN", workspace.debug_program("authmesh"));
-    let CommandOutput { ok, stdout, stderr } = capture(&mut probe)?;
-    match parse_counts(&stdout) {
-        Some(counts) if ok => Ok(counts),
-        _ => Err(Error(format!("endpoint-probe failed:\n{stdout}{stderr}"))),
-    }
+    let output = shell::read(&mut probe)?;
+    parse_counts(&output).with_context(|| format!("endpoint-probe printed no counts:\n{output}"))
 }
 
 fn count_l1_hit(workspace: &Workspace, tools: &Tools) -> Result<u64> {
@@ -81,14 +80,11 @@ fn count_l1_hit(workspace: &Workspace, tools: &Tools) -> Result<u64> {
         .arg(format!("--callgrind-out-file={}", out.display()))
         .arg(workspace.debug_program("hit-probe"))
         .arg(MEASURED_HITS.to_string());
-    let output = capture(&mut valgrind)?;
-    if !output.ok {
-        return Err(Error(format!("hit-probe failed under callgrind:\n{}", output.stderr)));
-    }
-    let text = fs::read_to_string(&out).map_err(|e| Error(format!("could not read {}: {e}", out.display())))?;
+    shell::read(&mut valgrind)?;
+    let text = fs::read_to_string(&out)?;
     // If the function is renamed, callgrind counts nothing, which would be below every limit.
     let total = parse_total(&text).filter(|total| *total > 0);
-    let total = total.ok_or_else(|| Error(format!("{} has no count for {COUNTED_FUNCTION}", out.display())))?;
+    let total = total.ok_or_else(|| anyhow!("{} has no count for {COUNTED_FUNCTION}", out.display()))?;
     Ok(total / MEASURED_HITS)
 }
 
@@ -104,13 +100,8 @@ fn parse_total(text: &str) -> Option<u64> {
 }
 
 fn read_limits(root: &Path) -> Result<InstructionCounts> {
-    let path = root.join(LIMITS_FILE);
-    let text = fs::read_to_string(&path).map_err(|e| Error(format!("could not read {LIMITS_FILE}: {e}")))?;
-    parse_counts(&text).ok_or_else(|| {
-        Error(format!(
-            "each line of {LIMITS_FILE} must have a name and a number, apart from `#` comments"
-        ))
-    })
+    parse_counts(&fs::read_to_string(root.join(LIMITS_FILE))?)
+        .with_context(|| format!("each line of {LIMITS_FILE} must have a name and a number, apart from `#` comments"))
 }
 
 /// Parses lines of the form `NAME NUMBER`, and skips `#` comments. `None` if a line is malformed or there is none.

@@ -34,13 +34,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
         }
     }
     rules::check_files(workspace, |path, text| {
-        let finding = |(line, message)| Finding {
-            path: path.to_owned(),
-            line,
-            message,
-        };
-        let violations = layer_lists.iter().flat_map(|layers| layers.check(path, text));
-        violations.map(finding).collect()
+        layer_lists.iter().flat_map(|layers| layers.check(path, text)).collect()
     })
 }
 
@@ -102,7 +96,7 @@ impl<'a> Layers<'a> {
     }
 
     /// Returns a line number and a message for each violation in a file.
-    fn check(&self, file: &str, text: &str) -> Vec<(usize, String)> {
+    fn check(&self, file: &str, text: &str) -> Vec<Finding> {
         let file_module = module_path(file);
         // After the root's path come a layer and a module. The root may import anything.
         let module = file_module.get(self.root_path.len() + usize::from(!self.is_node()));

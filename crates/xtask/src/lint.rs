@@ -2,11 +2,10 @@
 
 use clap::Args;
 
-use crate::deny::Deny;
-use crate::steps::{Outcome, Steps};
+use crate::steps::Steps;
 use crate::tools::{Task, Tools, install_components};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, addresses, clippy, features, layers, log_fields, pages, probe, python, rules, shell};
+use crate::{Exit, Result, addresses, clippy, deny, features, layers, log_fields, pages, probe, python, rules, shell};
 
 /// Arguments of `cargo xtask lint`.
 #[derive(Debug, Default, Args)]
@@ -55,7 +54,7 @@ fn check_files(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
     steps.run("features", "the tests reuse the build of `cargo run`", || {
         features::check(workspace, tools).into()
     });
-    check_dependencies(workspace, tools, steps);
+    deny::check(workspace, tools, steps);
     steps.run("purity", "authmesh-proto needs no std", || probe::run(workspace, tools));
     steps.run("python", "format, lints and types of the test suites", || {
         python::lint(workspace, tools).into()
@@ -88,24 +87,6 @@ fn check_lock_files(workspace: &Workspace, tools: &Tools) -> Result<()> {
             update.args(["update", "--workspace", "--locked", "--quiet"]);
             shell::run(update.args(["--manifest-path", manifest]))
         })
-}
-
-fn check_dependencies(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
-    match Deny::find_or_install(workspace, tools) {
-        Ok(deny) => {
-            steps.run("dependencies", "import rules, licences, sources", || {
-                deny.check_rules(workspace, tools)
-            });
-            steps.run("advisories", "nothing vulnerable, unsound or abandoned", || {
-                deny.check_advisories(workspace, tools)
-            });
-        }
-        Err(error) => {
-            steps.run("dependencies", "import rules, licences, sources", || {
-                Outcome::Failed(error.to_string())
-            });
-        }
-    }
 }
 
 fn lint_shell(workspace: &Workspace, tools: &Tools) -> Result<()> {

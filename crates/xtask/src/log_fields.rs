@@ -12,11 +12,7 @@ pub(crate) fn check(path: &str, text: &str) -> Vec<Finding> {
     for (index, line) in text.lines().enumerate() {
         is_in_call |= line.contains("tracing::");
         if is_in_call && has_debug_field(line) {
-            findings.push(Finding {
-                path: path.to_owned(),
-                line: index + 1,
-                message: "log this field with `%`, not with `?`".to_owned(),
-            });
+            findings.push((index + 1, "log this field with `%`, not with `?`".to_owned()));
         }
         is_in_call &= !line.contains(");");
     }
@@ -42,7 +38,7 @@ mod tests {
         let text = "tracing::info!(\n    %address,\n    ?admin,\n    \"why ?not\");\nquery(?other);";
         let lines: Vec<usize> = check("crates/authmesh/src/lib.rs", text)
             .iter()
-            .map(|found| found.line)
+            .map(|found| found.0)
             .collect();
         assert_eq!(lines, [3]);
     }

@@ -2,11 +2,12 @@
 
 use std::env::consts;
 use std::path::Path;
+use std::process::Command;
 use std::{fmt, fs, thread};
 
 use serde::{Deserialize, Serialize};
 
-use crate::shell::{capture, program};
+use crate::shell;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Machine {
@@ -23,12 +24,12 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn detect(root: &Path) -> Self {
-        let git = |args: &[&str]| stdout_if_ok(program("git").current_dir(root).args(args));
+        let git = |args: &[&str]| stdout_if_ok(Command::new("git").current_dir(root).args(args));
         Self {
             cores: cpu_count(),
             cpu: cpu().unwrap_or_else(unknown),
             system: format!("{}-{}", consts::OS, consts::ARCH),
-            rustc: stdout_if_ok(program("rustc").current_dir(root).arg("--version")).unwrap_or_else(unknown),
+            rustc: stdout_if_ok(Command::new("rustc").current_dir(root).arg("--version")).unwrap_or_else(unknown),
             commit: git(&["rev-parse", "HEAD"]).unwrap_or_else(unknown),
             modified: git(&["status", "--porcelain"]).map(|changes| !changes.is_empty()),
         }
@@ -64,17 +65,14 @@ fn unknown() -> String {
     "unknown".into()
 }
 
-fn stdout_if_ok(command: &mut std::process::Command) -> Option<String> {
-    capture(command)
-        .ok()
-        .filter(|output| output.ok)
-        .map(|output| output.stdout.trim().to_owned())
+fn stdout_if_ok(command: &mut Command) -> Option<String> {
+    Some(shell::read(command).ok()?.trim().to_owned())
 }
 
 fn cpu() -> Option<String> {
     match fs::read_to_string("/proc/cpuinfo") {
         Ok(text) => model_name(&text),
-        Err(_) => stdout_if_ok(program("sysctl").args(["-n", "machdep.cpu.brand_string"])),
+        Err(_) => stdout_if_ok(Command::new("sysctl").args(["-n", "machdep.cpu.brand_string"])),
     }
 }
 

@@ -25,7 +25,7 @@
 //! | [`containers`] | runs the container image in Podman |
 //! | [`kubernetes`] | installs, upgrades and rolls back the Helm chart on a real control plane |
 //! | [`manual`], [`pages`] | build the manual as a site; check the links between pages |
-//! | [`mod@bench`], [`report`], [`plot`], [`machine`] | run the benchmarks, merge, print and draw their figures |
+//! | [`mod@bench`], [`report`], [`machine`] | run the benchmarks, merge, print and draw their figures |
 //! | [`tools`] | finds and installs the programs that tests call |
 //! | [`steps`], [`table`], [`shell`], [`workspace`] | shared helpers |
 #![forbid(unsafe_code)]
@@ -52,7 +52,6 @@ mod manual;
 mod oldest_rust;
 mod pages;
 mod platforms;
-mod plot;
 mod previous;
 mod probe;
 mod providers;
@@ -68,10 +67,10 @@ mod test;
 mod tools;
 mod workspace;
 
-use std::fmt;
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use anyhow::Result;
+use clap::{Args, Parser, Subcommand};
 
 use crate::workspace::Workspace;
 
@@ -136,14 +135,14 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments or a missing tool.
-    Chaos(chaos::ChaosOptions),
+    Chaos(Forwarded),
     /// Install, upgrade and roll back the chart on a real Kubernetes control plane. `--list` names the scenarios,
     /// `--help` the options.
     ///
     /// Needs Linux and root. If AUTHMESH_BIN is set, that binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 invalid arguments or a missing program.
-    Kubernetes(kubernetes::KubernetesOptions),
+    Kubernetes(Forwarded),
     /// Build the manual as a site with search: manual/site/index.html in the target directory.
     ///
     /// Exit codes: 0 built, 1 failed.
@@ -152,38 +151,24 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 made, 1 failed.
-    Dist(dist::DistOptions),
+    Dist(Forwarded),
 }
 
-/// Why a command failed: what was wrong, where, and what to do.
-#[derive(Debug)]
-struct Error(String);
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
+// The arguments of a command that only starts another program.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+struct Forwarded {
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
 }
-
-type Result<T> = std::result::Result<T, Error>;
 
 /// How a command ended, for the exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Exit {
-    Passed,
-    Failed,
+    Passed = 0,
+    Failed = 1,
     /// The caller must first install a tool or correct an argument.
-    Unusable,
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        match exit {
-            Exit::Passed => ExitCode::SUCCESS,
-            Exit::Failed => ExitCode::from(1),
-            Exit::Unusable => ExitCode::from(2),
-        }
-    }
+    Unusable = 2,
 }
 
 fn main() -> ExitCode {
@@ -196,19 +181,14 @@ fn main() -> ExitCode {
         Command::Soak(options) => soak::run(&workspace, &options),
         Command::Frameworks => frameworks::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),
-        Command::Chaos(options) => chaos::run(&workspace, &options),
-        Command::Kubernetes(options) => kubernetes::run(&workspace, &options),
+        Command::Chaos(options) => chaos::run(&workspace, &options.arguments),
+        Command::Kubernetes(options) => kubernetes::run(&workspace, &options.arguments),
         Command::Docs => manual::run(&workspace),
-        Command::Dist(options) => dist::run(&workspace, &options),
+        Command::Dist(options) => dist::run(&workspace, &options.arguments),
         Command::Simulate(options) => simulate::run(&workspace, &options),
     });
-    match result {
-        Ok(exit) => exit.into(),
-        Err(error) => {
-            eprintln!("cargo xtask: {error}");
-            Exit::Failed.into()
-        }
-    }
+    let exit = result.inspect_err(|error| eprintln!("cargo xtask: {error:#}"));
+    ExitCode::from(exit.unwrap_or(Exit::Failed) as u8)
 }
 
 #[cfg(test)]

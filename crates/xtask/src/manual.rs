@@ -2,14 +2,16 @@
 //!
 //! mdBook builds the site. The site keeps the repository's folder layout, so the same relative links work in both.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use fs_err as fs;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::pages::{links, resolve};
-use crate::shell::{capture, run as run_command};
+use crate::shell::run as run_command;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Exit, Result};
+use crate::{Exit, Result};
 
 const MDBOOK_VERSION: &str = "0.5.4";
 
@@ -23,60 +25,23 @@ const CONTENTS_FILE: &str = "docs/SUMMARY.md";
 
 pub(crate) fn run(workspace: &Workspace) -> Result<Exit> {
     let tools = Tools::installed()?;
-    let program = find_or_install_mdbook(workspace, &tools)?;
+    let program = tools.install_crate(workspace, "mdbook", MDBOOK_VERSION, Some(PREBUILT_REQUIREMENT))?;
     let folder = workspace.target().join("manual");
     // Pages that no longer exist must not remain.
     let _ = fs::remove_dir_all(&folder);
     stage_sources(workspace.root(), &folder.join("src"))?;
     for name in ["book.toml", "book.css"] {
-        copy(&workspace.root().join("docs").join(name), &folder.join(name))?;
+        fs::copy(workspace.root().join("docs").join(name), folder.join(name))?;
     }
     run_command(tools.program(workspace, program).arg("build").arg(&folder))?;
     println!("\n    open {}", folder.join("site/index.html").display());
     Ok(Exit::Passed)
 }
 
-fn find_or_install_mdbook(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
-    let folder = workspace.tools().join("mdbook");
-    let local_program = folder.join("bin/mdbook");
-    for program in [PathBuf::from("mdbook"), local_program.clone()] {
-        let output = capture(tools.program(workspace, &program).arg("--version"));
-        if output.is_ok_and(|output| output.ok && output.stdout.trim().ends_with(MDBOOK_VERSION)) {
-            return Ok(program);
-        }
-    }
-    println!("    mdBook {MDBOOK_VERSION} is missing: installing it into the target directory");
-    if tools
-        .install_prebuilt(workspace, &folder, PREBUILT_REQUIREMENT)
-        .is_err()
-    {
-        println!("    no prebuilt package for this machine: compiling it, which takes a few minutes");
-        let mut install = tools.cargo(workspace);
-        install
-            .args(["install", "mdbook", "--locked", "--version", MDBOOK_VERSION, "--root"])
-            .arg(&folder);
-        run_command(&mut install)?;
-    }
-    Ok(local_program)
-}
-
-fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))
-}
-
-fn write(path: &Path, text: &str) -> Result<()> {
-    let folder = path.parent().unwrap_or(path);
-    fs::create_dir_all(folder)
-        .and_then(|()| fs::write(path, text))
-        .map_err(|error| Error(format!("could not write {}: {error}", path.display())))
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    let folder = to.parent().unwrap_or(to);
-    fs::create_dir_all(folder)
-        .and_then(|()| fs::copy(from, to))
-        .map(drop)
-        .map_err(|error| Error(format!("could not copy {}: {error}", from.display())))
+/// Also creates the file's folder.
+fn write(path: &Path, content: impl AsRef<[u8]>) -> Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    Ok(fs::write(path, content)?)
 }
 
 /// Copies the pages and the files that they link to into mdBook's source folder, with the repository's layout.
@@ -84,13 +49,15 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
 /// mdBook renders only the pages in its table of contents. Linked pages that are not in the menu are therefore listed
 /// after a separator, and `book.css` hides them.
 fn stage_sources(root: &Path, book_src: &Path) -> Result<()> {
-    let mut contents = rewrite_links(&read(&root.join(CONTENTS_FILE))?, |path| resolve(CONTENTS_FILE, path));
+    let mut contents = rewrite_links(&fs::read_to_string(root.join(CONTENTS_FILE))?, |path| {
+        resolve(CONTENTS_FILE, path)
+    });
     let mut pages: Vec<String> = links(&contents).iter().map(|link| link.path.to_owned()).collect();
     let menu_length = pages.len();
     contents.push_str("\n---\n\n");
     let mut index = 0;
     while let Some(page) = pages.get(index).cloned() {
-        let text = read(&root.join(&page))?;
+        let text = fs::read_to_string(root.join(&page))?;
         if index >= menu_length {
             let title = text.lines().next().unwrap_or_default().trim_start_matches("# ");
             contents.push_str(&format!("- [{title}]({page})\n"));
@@ -104,7 +71,7 @@ fn stage_sources(root: &Path, book_src: &Path) -> Result<()> {
             if target.ends_with(".md") {
                 pages.push(target);
             } else {
-                copy(&file, &book_src.join(&target))?;
+                write(&book_src.join(&target), fs::read(&file)?)?;
             }
         }
         let text = rewrite_links(&text, |path| {
@@ -119,14 +86,8 @@ fn stage_sources(root: &Path, book_src: &Path) -> Result<()> {
 
 /// The `file:` URL of a path in this clone, for links to folders, which are not copied into the site.
 fn file_url(path: &Path) -> String {
-    let mut url = "file://".to_owned();
-    for byte in path.to_string_lossy().bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'-' | b'_' | b'.' => url.push(char::from(byte)),
-            _ => url.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    url
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+    format!("file://{}", utf8_percent_encode(&path.to_string_lossy(), ESCAPED))
 }
 
 /// Replaces each link's path with the result of `new_path`. On `None`, the link stays unchanged.
@@ -161,7 +122,7 @@ mod tests {
             write(&root.join(path), text).unwrap();
         }
         stage_sources(&root, &root.join("book")).unwrap();
-        let contents = read(&root.join("book/SUMMARY.md")).unwrap();
+        let contents = fs::read_to_string(root.join("book/SUMMARY.md")).unwrap();
         fs::remove_dir_all(&root).unwrap();
         let expected = "- [A](docs/a.md)\n\n---\n\n- [B](docs/design/b.md)\n- [C](docs/design/c.md)\n";
         assert_eq!(contents, expected);

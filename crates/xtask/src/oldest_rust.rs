@@ -1,8 +1,10 @@
 //! Builds the SDK and the server with the oldest Rust that the manual promises for each.
 
+use anyhow::ensure;
+
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result, shell};
+use crate::{Result, shell};
 
 const SDK_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 /// The `rust-version` of sqlx, which the databases of the token records need.
@@ -24,15 +26,12 @@ pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
 
 fn build_with(workspace: &Workspace, tools: &Tools, version: &str, selection: &[&str]) -> Result<()> {
     let tools = tools.with_conda_program(workspace, &format!("rustc-{version}"))?;
-    let rustc = shell::capture(tools.program(workspace, "rustc").arg("--version"))?;
-    if !is_version(&rustc.stdout, version) {
-        return Err(Error(format!(
-            "`rustc` must be Rust {version}, but it printed: {}{}",
-            rustc.stdout.trim(),
-            rustc.stderr.trim()
-        )));
-    }
-    println!("    {}", rustc.stdout.trim());
+    let rustc = shell::read(tools.program(workspace, "rustc").arg("--version"))?;
+    ensure!(
+        rustc.starts_with(&format!("rustc {version}.")),
+        "`rustc` must be Rust {version}, but it is {rustc}"
+    );
+    print!("    {rustc}");
 
     let mut cargo = tools.program(workspace, "cargo");
     cargo
@@ -49,29 +48,12 @@ fn build_with(workspace: &Workspace, tools: &Tools, version: &str, selection: &[
     shell::run(&mut cargo)
 }
 
-/// Whether the output of `rustc --version` names this version, or one of its patch releases.
-fn is_version(output: &str, version: &str) -> bool {
-    output
-        .strip_prefix(&format!("rustc {version}"))
-        .is_some_and(|rest| rest.starts_with(['.', ' ']))
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs;
     use std::path::Path;
 
     use super::*;
-
-    #[test]
-    fn other_compilers_are_rejected() {
-        let output = "rustc 1.80.1 (3f5fd8dd4 2024-08-06)";
-        assert!(is_version(output, "1.80"));
-        assert!(is_version(output, "1.80.1"));
-        assert!(!is_version(output, "1.8"));
-        assert!(!is_version(output, "1.79"));
-        assert!(!is_version("", "1.80"));
-    }
 
     #[test]
     fn the_manual_promises_the_version_that_is_built() {

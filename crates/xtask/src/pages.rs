@@ -106,14 +106,11 @@ fn check(root: &Path, path: &str, text: &str) -> Vec<Finding> {
         let has_heading = heading_anchors(&fs::read_to_string(file).unwrap_or_default()).contains(heading);
         (!has_heading).then(|| format!("{target} has no heading #{heading}"))
     };
+    let line = |link: &Link<'_>| text.get(..link.span.start).unwrap_or_default().matches('\n').count() + 1;
     let links = links(text);
-    let problems = links.iter().filter_map(|link| Some((link, problem(link)?)));
-    problems
-        .map(|(link, message)| Finding {
-            path: path.to_owned(),
-            line: text.get(..link.span.start).unwrap_or_default().matches('\n').count() + 1,
-            message,
-        })
+    links
+        .iter()
+        .filter_map(|link| problem(link).map(|message| (line(link), message)))
         .collect()
 }
 
@@ -160,6 +157,6 @@ mod tests {
         fs::write(folder.join("b.md"), "# Known\n").unwrap();
         let found = check(&folder, "a.md", "[x](b.md#known)\n[x](b.md#unknown)\n[x](c.md)\n");
         fs::remove_dir_all(&folder).unwrap();
-        assert_eq!(found.iter().map(|finding| finding.line).collect::<Vec<_>>(), [2, 3]);
+        assert_eq!(found.iter().map(|finding| finding.0).collect::<Vec<_>>(), [2, 3]);
     }
 }

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use fs_err as fs;
+
+use crate::Result;
 use crate::shell::{self, capture, run};
-use crate::tools::{Tools, make_dir};
+use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 /// What counts as the last release until the first tag exists.
 const FALLBACK_COMMIT: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
@@ -20,7 +22,7 @@ fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {
 /// Checks out a commit into `previous/sources` in the target directory, replacing what is there. Returns that folder.
 fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathBuf> {
     let sources = workspace.target().join("previous/sources");
-    let _ = std::fs::remove_dir_all(&sources);
+    let _ = fs::remove_dir_all(&sources);
     let git = || tools.program(workspace, "git");
     run(git().args(["clone", "--quiet", "--no-checkout", "."]).arg(&sources))?;
     run(git().arg("-C").arg(&sources).args(["checkout", "--quiet", commit]))?;
@@ -45,7 +47,7 @@ pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: 
     if program.is_file() {
         return Ok(program);
     }
-    make_dir(&folder)?;
+    fs::create_dir_all(&folder)?;
     let sources = check_out(workspace, tools, &commit)?;
     let build = ["build", "--locked", "--package", "authmesh-server"];
     let target = sources.join("target");
@@ -54,9 +56,8 @@ pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: 
         .args(build)
         .args(["--profile", profile_name])
         .env("CARGO_TARGET_DIR", &target))?;
-    std::fs::rename(target.join(profile_folder).join("authmesh"), &program)
-        .map_err(|error| Error(format!("could not keep the program of {commit}: {error}")))?;
+    fs::rename(target.join(profile_folder).join("authmesh"), &program)?;
     // A failure is harmless: the removal only saves disk space.
-    let _ = std::fs::remove_dir_all(&sources);
+    let _ = fs::remove_dir_all(&sources);
     Ok(program)
 }

@@ -1,12 +1,12 @@
 //! Proves that `authmesh-proto` needs no standard library, by importing it into the probe: a `no_std` static library.
 
-use std::fs;
+use anyhow::{anyhow, bail};
 
+use crate::Result;
 use crate::shell::{CommandOutput, capture, command_line};
 use crate::steps::Outcome;
 use crate::tools::Tools;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 const PROBE_MANIFEST: &str = "crates/authmesh-proto/probe/Cargo.toml";
 
@@ -29,9 +29,8 @@ pub(crate) fn run(workspace: &Workspace, tools: &Tools) -> Outcome {
 fn copy_lock_file(workspace: &Workspace) -> Result<()> {
     let from = workspace.root().join("Cargo.lock");
     let to = workspace.root().join(PROBE_MANIFEST).with_file_name("Cargo.lock");
-    fs::copy(&from, &to)
-        .map(|_| ())
-        .map_err(|e| Error(format!("could not copy {} to {}: {e}", from.display(), to.display())))
+    fs_err::copy(from, to)?;
+    Ok(())
 }
 
 fn build(workspace: &Workspace, tools: &Tools, extra_args: &[&str]) -> Result<CommandOutput> {
@@ -50,16 +49,14 @@ fn check_build(ok: bool, stderr: &str) -> Result<()> {
         return Ok(());
     }
     if !stderr.contains(TWO_PANIC_HANDLERS) {
-        return Err(Error(format!(
-            "the probe did not build, but not because of std:\n{stderr}"
-        )));
+        bail!("the probe did not build, but not because of std:\n{stderr}");
     }
     let culprit = crate_that_imports_std(stderr).unwrap_or("one of its dependencies");
-    Err(Error(format!(
+    Err(anyhow!(
         "authmesh-proto depends on std, brought in by {culprit}\n    \
          Look for a missing `#![no_std]` or `default-features = false`:\n    \
          cargo tree --package authmesh-proto --edges normal,features\n{stderr}"
-    )))
+    ))
 }
 
 /// The control build links std on purpose, and must fail. Otherwise the probe could not detect std.
@@ -68,10 +65,10 @@ fn check_control_build(ok: bool, stderr: &str) -> Result<()> {
         println!("    the control build, which links std on purpose, failed as expected");
         return Ok(());
     }
-    Err(Error(format!(
+    Err(anyhow!(
         "the control build links std but did not fail with E0152, so the probe proves nothing: check that it still has \
          its panic handler\n{stderr}"
-    )))
+    ))
 }
 
 /// The crate in the compiler's note "first defined in crate `std` (which `bincode` depends on)".

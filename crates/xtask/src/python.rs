@@ -46,13 +46,7 @@ pub(crate) fn run_suite(
         )?;
         suite.env(binary.variable, workspace.target().join(binary.path));
     }
-    let status = suite.args(arguments).status();
-    Ok(match status.map_err(|e| shell::spawn_error(&suite, &e))?.code() {
-        Some(0) => Exit::Passed,
-        // 2 is the usual code for wrong usage. pytest uses 4 for that, and 5 if the arguments select no test.
-        Some(2 | 4 | 5) => Exit::Unusable,
-        _ => Exit::Failed,
-    })
+    shell::run_suite(suite.args(arguments))
 }
 
 /// Checks formatting, lints and types. A failed check does not stop the others.

@@ -1,14 +1,12 @@
 //! Merges and prints the figures of benchmarks.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
 
+use anyhow::{anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::machine::Machine;
-use crate::plot::{self, Plot};
-use crate::table::{Align, Table};
-use crate::{Error, Result};
+use crate::{Result, table};
 
 /// The most figures that one benchmark may report.
 const MAX_FIGURES: usize = 1_000;
@@ -23,36 +21,30 @@ struct BenchReport {
 /// One measured value, optionally with a reference and a goal.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Figure {
+struct Figure {
     /// Unique in the whole report.
     name: String,
     /// In `unit`.
-    pub(crate) value: f64,
-    pub(crate) unit: String,
+    value: f64,
+    unit: String,
     /// The name of the baseline that the value is compared with.
-    #[serde(default)]
     reference: Option<String>,
     /// In `unit`.
-    #[serde(default)]
     reference_value: Option<f64>,
     /// `value` divided by `reference_value`, or the inverse if the benchmark reports a speed-up.
-    #[serde(default)]
     ratio: Option<f64>,
     /// The goal as display text, such as `>= 80`.
-    #[serde(default)]
     goal: Option<String>,
     /// Whether the goal is met. `None` without a goal, or if the run was too short to tell.
-    #[serde(default)]
     met: Option<bool>,
     /// The chart and bar that show this figure, if any.
-    #[serde(default)]
-    pub(crate) plot: Option<Plot>,
+    plot: Option<serde_json::Value>,
 }
 
 /// The merged figures of all benchmarks.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Report {
-    machine: Machine,
+    pub(crate) machine: Machine,
     /// Whether the run was short and the figures are rough.
     quick: bool,
     /// Benchmarks that failed, so some or all of their figures are missing.
@@ -72,23 +64,20 @@ impl Report {
 
     /// Adds the report of a benchmark, all of it or nothing.
     pub(crate) fn add(&mut self, bench: &str, json: &str) -> Result<()> {
-        let report_error = |problem: String| Error(format!("invalid report of benchmark `{bench}`: {problem}"));
-        let bench_report: BenchReport = serde_json::from_str(json).map_err(|e| report_error(e.to_string()))?;
-        if bench_report.figures.is_empty() {
-            return Err(report_error("it has no figures".into()));
-        }
-        if bench_report.figures.len() > MAX_FIGURES {
-            return Err(report_error(format!(
-                "it has {} figures, the limit is {MAX_FIGURES}",
-                bench_report.figures.len()
-            )));
-        }
+        let invalid = format!("invalid report of benchmark `{bench}`");
+        let bench_report: BenchReport = serde_json::from_str(json).map_err(|e| anyhow!("{invalid}: {e}"))?;
+        let count = bench_report.figures.len();
+        ensure!(count > 0, "{invalid}: it has no figures");
+        ensure!(
+            count <= MAX_FIGURES,
+            "{invalid}: it has {count} figures, the limit is {MAX_FIGURES}"
+        );
         let mut names: BTreeSet<&str> = self.figures.iter().map(|figure| figure.name.as_str()).collect();
-        if let Some(duplicate) = bench_report.figures.iter().find(|figure| !names.insert(&figure.name)) {
-            return Err(report_error(format!(
-                "the figure `{}` exists twice: rename one of them",
-                duplicate.name
-            )));
+        for Figure { name, .. } in &bench_report.figures {
+            ensure!(
+                names.insert(name),
+                "{invalid}: the figure `{name}` exists twice: rename one of them"
+            );
         }
         self.figures.extend(bench_report.figures);
         Ok(())
@@ -103,7 +92,7 @@ impl Report {
     }
 
     pub(crate) fn from_json(json: &str) -> Result<Self> {
-        serde_json::from_str(json).map_err(|e| Error(format!("not a report of `cargo xtask bench`: {e}")))
+        serde_json::from_str(json).map_err(|e| anyhow!("not a report of `cargo xtask bench`: {e}"))
     }
 
     /// Merges a later report into this one. It replaces the machine's description, and figures with the same name.
@@ -116,35 +105,21 @@ impl Report {
         self.machine = later.machine;
     }
 
-    pub(crate) fn draw(&self, dir: &Path) -> Result<Vec<PathBuf>> {
-        plot::draw(&self.figures, &self.machine.to_string(), dir)
-    }
-
     pub(crate) fn json(&self) -> Result<String> {
-        serde_json::to_string_pretty(self)
-            .map(|text| text + "\n")
-            .map_err(|e| Error(format!("could not encode the report as JSON: {e}")))
+        Ok(serde_json::to_string_pretty(self)? + "\n")
     }
 
     /// The machine, a table of the figures, and how many goals were met.
     pub(crate) fn text(&self) -> String {
-        let mut table = Table::new([
-            ("figure", Align::Left),
-            ("value", Align::Right),
-            ("unit", Align::Left),
-            ("reference", Align::Left),
-            ("value", Align::Right),
-            ("ratio", Align::Right),
-            ("goal", Align::Left),
-            ("met", Align::Left),
-        ]);
+        let titles = ["figure", "value", "unit", "reference", "value", "ratio", "goal", "met"];
+        let mut table = table::new(&titles, &[1, 4, 5]);
         for figure in &self.figures {
             let met = match figure.met {
                 Some(true) => "yes",
                 Some(false) => "NO",
                 None => "",
             };
-            table.row([
+            table.add_row([
                 figure.name.clone(),
                 format_number(figure.value),
                 figure.unit.clone(),
@@ -155,7 +130,7 @@ impl Report {
                 met.to_owned(),
             ]);
         }
-        let mut text = format!("{}\n{}\n{}", self.machine, table.render(), self.goals_summary());
+        let mut text = format!("{}\n{}\n\n{}", self.machine, table.trim_fmt(), self.goals_summary());
         if self.quick {
             text.push_str("\nThis was a quick run: the figures are rough.");
         }
@@ -178,7 +153,7 @@ impl Report {
 }
 
 /// Formats a number with four significant digits, thousands separators and no trailing zeros.
-pub(crate) fn format_number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     let magnitude = value.abs();
     let decimals = match magnitude {
         _ if magnitude >= 999.5 => 0,

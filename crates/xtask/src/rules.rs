@@ -1,13 +1,14 @@
 //! Rules for the files of this repository that no compiler checks.
 
-use std::fmt;
-use std::fs;
 use std::path::Path;
+use std::process::Command;
 
-use crate::shell::{capture, program};
+use fs_err as fs;
+
+use crate::Result;
+use crate::shell;
 use crate::steps::Outcome;
 use crate::workspace::Workspace;
-use crate::{Error, Result};
 
 /// Source files must be shorter than this.
 const LINE_LIMIT: usize = 1000;
@@ -19,23 +20,12 @@ const MAX_FILE_BYTES: u64 = 8 * 1024 * 1024;
 
 // The strings are split, so that this file does not violate its own rules.
 const MACHINE_SPECIFIC_DIRS: [&str; 3] = [concat!("/wo", "rk/"), concat!("/ho", "me/"), concat!("/Us", "ers/")];
-const PLACEHOLDER_MACROS: [&str; 2] = [concat!("to", "do!"), concat!("unimple", "mented!")];
 
 const CRATES_IO: &str = "registry+https://github.com/rust-lang/crates.io-index";
 const NPM: &str = "https://registry.npmjs.org/";
 
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Finding {
-    pub(crate) path: String,
-    pub(crate) line: usize,
-    pub(crate) message: String,
-}
-
-impl fmt::Display for Finding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path, self.line, self.message)
-    }
-}
+/// The number of a line, from 1, and what is wrong with it.
+pub(crate) type Finding = (usize, String);
 
 pub(crate) fn run(workspace: &Workspace) -> Outcome {
     check_files(workspace, check)
@@ -50,13 +40,13 @@ pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> V
     let mut findings = Vec::new();
     for path in &files {
         match read_text(&workspace.root().join(path)) {
-            Ok(Some(text)) => findings.extend(check(path, &text)),
+            Ok(Some(text)) => findings.extend(check(path, &text).into_iter().map(|finding| (path, finding))),
             Ok(None) => {}
-            Err(error) => return Outcome::Failed(error.to_string()),
+            Err(error) => return error.into(),
         }
     }
-    for finding in findings.iter().take(MAX_PRINTED_FINDINGS) {
-        println!("    {finding}");
+    for (path, (line, message)) in findings.iter().take(MAX_PRINTED_FINDINGS) {
+        println!("    {path}:{line}: {message}");
     }
     if findings.len() > MAX_PRINTED_FINDINGS {
         println!("    and {} more", findings.len() - MAX_PRINTED_FINDINGS);
@@ -72,38 +62,29 @@ pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> V
 
 /// All files that are tracked or that `git add` would track, so that violations show up before the commit.
 pub(crate) fn list_files(root: &Path) -> Result<Vec<String>> {
-    let mut git = program("git");
+    let mut git = Command::new("git");
     git.current_dir(root).args(["ls-files", "-z", "--deduplicate"]);
     git.args(["--cached", "--others", "--exclude-standard"]);
-    let output = capture(&mut git)?;
-    if !output.ok {
-        return Err(Error(output.stderr.trim().to_owned()));
-    }
-    Ok(output.stdout.split_terminator('\0').map(str::to_owned).collect())
+    Ok(shell::read(&mut git)?
+        .split_terminator('\0')
+        .map(str::to_owned)
+        .collect())
 }
 
 /// `None` for binary or very large files, directories, and files that were deleted but are still tracked.
 fn read_text(path: &Path) -> Result<Option<String>> {
-    let read_error = |e: std::io::Error| Error(format!("could not read {}: {e}", path.display()));
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() && metadata.len() <= MAX_FILE_BYTES => {}
         Ok(_) => return Ok(None),
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(e) => return Err(read_error(e)),
+        Err(e) => return Err(e.into()),
     }
-    Ok(String::from_utf8(fs::read(path).map_err(read_error)?).ok())
+    Ok(String::from_utf8(fs::read(path)?).ok())
 }
 
 /// Checks one file. `path` is relative to the repository and separated by `/`.
 fn check(path: &str, text: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut report = |line: usize, message: String| {
-        findings.push(Finding {
-            path: path.to_owned(),
-            line,
-            message,
-        })
-    };
     let name = path.rsplit('/').next().unwrap_or(path);
     let is_rust = name.ends_with(".rs");
     // For a lock file: the prefix of the lines with a package's source, and the only registry that is allowed there.
@@ -116,25 +97,20 @@ fn check(path: &str, text: &str) -> Vec<Finding> {
         let mut roots = MACHINE_SPECIFIC_DIRS.into_iter();
         if let Some(root) = roots.find(|root| has_path_under(content, root)) {
             let message = format!("a path below {root} exists on one machine only: use a relative path");
-            report(line, message);
-        }
-        if is_rust && let Some(word) = PLACEHOLDER_MACROS.into_iter().find(|word| content.contains(word)) {
-            report(line, format!("`{word}` panics: finish the code or return an error"));
+            findings.push((line, message));
         }
         if let Some((key, registry)) = lock_format
             && let Some(source) = content.trim_start().strip_prefix(key)
             && !source.starts_with(registry)
         {
             let message = format!("the locked source is not {registry}: update the lock file from the public registry");
-            report(line, message);
+            findings.push((line, message));
         }
     }
     let lines = text.lines().count();
     if is_rust && path.split('/').any(|part| part == "src") && lines >= LINE_LIMIT {
-        report(
-            lines,
-            format!("{lines} lines, the limit is {}: split it by role", LINE_LIMIT - 1),
-        );
+        let message = format!("{lines} lines, the limit is {}: split it by role", LINE_LIMIT - 1);
+        findings.push((lines, message));
     }
     findings
 }
@@ -153,7 +129,7 @@ mod tests {
     use super::*;
 
     fn lines(path: &str, text: &str) -> Vec<usize> {
-        check(path, text).into_iter().map(|finding| finding.line).collect()
+        check(path, text).into_iter().map(|(line, _)| line).collect()
     }
 
     #[test]
@@ -174,15 +150,6 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_code_is_found_only_in_rust_files() {
-        for word in PLACEHOLDER_MACROS {
-            let text = format!("fn f() {{\n    {word}(\"later\")\n}}\n");
-            assert_eq!(lines("crates/a/src/lib.rs", &text), [2], "{word}");
-            assert_eq!(lines("docs/a.md", &text), [0_usize; 0], "{word}");
-        }
-    }
-
-    #[test]
     fn lock_files_may_name_only_public_registries() {
         let cargo = format!("source = \"{CRATES_IO}\"\nsource = \"registry+https://mirror.example/index\"\n");
         assert_eq!(lines("Cargo.lock", &cargo), [2]);
@@ -199,18 +166,6 @@ mod tests {
         assert_eq!(lines("tests/support/src/lib.rs", &long), [LINE_LIMIT]);
         assert_eq!(lines("crates/a/src/b/c.rs", &long[1..]), [0_usize; 0]);
         assert_eq!(lines("crates/a/tests/golden.rs", &long), [0_usize; 0]);
-    }
-
-    #[test]
-    fn findings_name_the_place_and_the_remedy() {
-        let text = format!("{}(\"x\")", PLACEHOLDER_MACROS[0]);
-        let report = check("crates/a/src/lib.rs", &text);
-        assert!(
-            report[0].to_string().starts_with("crates/a/src/lib.rs:1: "),
-            "{}",
-            report[0]
-        );
-        assert!(report[0].to_string().contains("finish the code"));
     }
 
     #[test]

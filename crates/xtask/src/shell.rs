@@ -1,12 +1,13 @@
 //! Runs other programs. They get no standard input, because there may be no one to answer a prompt.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use crate::{Error, Result};
+use anyhow::{Context as _, Result, bail, ensure};
+
+use crate::Exit;
 
 #[derive(Debug)]
 pub(crate) struct CommandOutput {
@@ -32,10 +33,6 @@ pub(crate) fn cargo() -> Command {
     command
 }
 
-pub(crate) fn program(name: impl Into<OsString>) -> Command {
-    Command::new(name.into())
-}
-
 /// The command line as a user would type it, without environment variables.
 pub(crate) fn command_line(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
@@ -53,8 +50,8 @@ pub(crate) fn command_line(command: &Command) -> String {
     line
 }
 
-pub(crate) fn spawn_error(command: &Command, error: &std::io::Error) -> Error {
-    Error(format!("could not start `{}`: {error}", command_line(command)))
+fn start_error(command: &Command) -> String {
+    format!("could not start `{}`", command_line(command))
 }
 
 /// Prints and runs a command, and passes its output through. Fails unless it exits with code 0.
@@ -63,12 +60,30 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command
         .stdin(Stdio::null())
         .status()
-        .map_err(|e| spawn_error(command, &e))?;
-    if status.success() {
-        Ok(())
-    } else {
-        Err(Error(format!("`{}` failed: {status}", command_line(command))))
-    }
+        .with_context(|| start_error(command))?;
+    check_status(command, status)
+}
+
+fn check_status(command: &Command, status: ExitStatus) -> Result<()> {
+    ensure!(status.success(), "`{}` failed: {status}", command_line(command));
+    Ok(())
+}
+
+/// Runs a suite with this program's input and output, and translates its exit code.
+pub(crate) fn run_suite(command: &mut Command) -> Result<Exit> {
+    Ok(match command.status().with_context(|| start_error(command))?.code() {
+        Some(0) => Exit::Passed,
+        // 2 is the usual code for wrong usage. pytest uses 4 for that, and 5 if the arguments select no test.
+        Some(2 | 4 | 5) => Exit::Unusable,
+        _ => Exit::Failed,
+    })
+}
+
+/// Returns the standard output of a command. Fails with its standard error unless it exits with code 0.
+pub(crate) fn read(command: &mut Command) -> Result<String> {
+    let CommandOutput { ok, stdout, stderr } = capture(command)?;
+    ensure!(ok, "`{}` failed: {}", command_line(command), stderr.trim());
+    Ok(stdout)
 }
 
 /// Runs a command and captures its output. Fails only if it cannot be started.
@@ -76,7 +91,7 @@ pub(crate) fn capture(command: &mut Command) -> Result<CommandOutput> {
     let output = command
         .stdin(Stdio::null())
         .output()
-        .map_err(|e| spawn_error(command, &e))?;
+        .with_context(|| start_error(command))?;
     Ok(CommandOutput {
         ok: output.status.success(),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
@@ -89,30 +104,30 @@ pub(crate) fn run_with_timeout(command: &mut Command, timeout: Duration) -> Resu
     let mut child = command
         .stdin(Stdio::null())
         .spawn()
-        .map_err(|e| spawn_error(command, &e))?;
+        .with_context(|| start_error(command))?;
     let started = Instant::now();
     loop {
-        match child.try_wait() {
-            Ok(Some(status)) if status.success() => return Ok(()),
-            Ok(Some(status)) => return Err(Error(format!("`{}` failed: {status}", command_line(command)))),
-            Ok(None) if started.elapsed() < timeout => thread::sleep(Duration::from_millis(50)),
-            Ok(None) => {
+        match child.try_wait()? {
+            Some(status) => return check_status(command, status),
+            None if started.elapsed() < timeout => thread::sleep(Duration::from_millis(50)),
+            None => {
                 // `kill` fails if the child has just exited. Either way, `wait` reaps it.
                 let _ = child.kill();
                 let _ = child.wait();
-                return Err(Error(format!(
-                    "`{}` did not finish within {} s",
-                    command_line(command),
-                    timeout.as_secs()
-                )));
+                bail!("`{}` did not finish within {timeout:?}", command_line(command));
             }
-            Err(e) => return Err(Error(format!("could not wait for `{}`: {e}", command_line(command)))),
         }
     }
 }
 
-pub(crate) fn succeeds(command: &mut Command) -> bool {
-    capture(command).is_ok_and(|captured| captured.ok)
+/// The major and the minor version that a command prints. `None` if it cannot run, which compares as the oldest.
+pub(crate) fn version(command: &mut Command) -> Option<[u32; 2]> {
+    parse_version(&read(command).ok()?)
+}
+
+fn parse_version(text: &str) -> Option<[u32; 2]> {
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit()).flat_map(str::parse);
+    Some([numbers.next()?, numbers.next()?])
 }
 
 #[cfg(test)]
@@ -122,21 +137,30 @@ mod tests {
 
     #[test]
     fn command_lines_are_quoted_where_needed() {
-        let mut command = program("/usr/bin/cargo");
+        let mut command = Command::new("/usr/bin/cargo");
         command.args(["test", "--", "two words", ""]);
         assert_eq!(command_line(&command), r#"cargo test -- "two words" """#);
     }
 
     #[test]
+    fn the_version_of_each_program_is_parsed() {
+        assert_eq!(parse_version("Python 3.11.7\n"), Some([3, 11]));
+        assert_eq!(parse_version("v20.9.2\n"), Some([20, 9]));
+        assert_eq!(parse_version("go version go1.26rc1 linux/amd64"), Some([1, 26]));
+        assert_eq!(parse_version("rustc 1.80.1 (3f5fd8dd4 2024-08-06)"), Some([1, 80]));
+        assert_eq!(parse_version(""), None);
+    }
+
+    #[test]
     fn error_names_the_missing_program() {
-        let error = run(&mut program("authmesh-no-such-program")).unwrap_err();
+        let error = run(&mut Command::new("authmesh-no-such-program")).unwrap_err();
         assert!(error.to_string().contains("authmesh-no-such-program"), "{error}");
     }
 
     #[cfg(unix)]
     #[test]
     fn program_that_hangs_is_killed() {
-        let mut command = program("sleep");
+        let mut command = Command::new("sleep");
         command.arg("600");
         let started = Instant::now();
         let error = run_with_timeout(&mut command, Duration::from_millis(100)).unwrap_err();
@@ -147,9 +171,9 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn exit_codes_other_than_zero_are_errors() {
-        assert!(run(&mut program("false")).is_err());
-        assert!(run_with_timeout(&mut program("false"), Duration::from_secs(60)).is_err());
-        assert!(run(&mut program("true")).is_ok());
-        assert!(run_with_timeout(&mut program("true"), Duration::from_secs(60)).is_ok());
+        assert!(run(&mut Command::new("false")).is_err());
+        assert!(run_with_timeout(&mut Command::new("false"), Duration::from_secs(60)).is_err());
+        assert!(run(&mut Command::new("true")).is_ok());
+        assert!(run_with_timeout(&mut Command::new("true"), Duration::from_secs(60)).is_ok());
     }
 }

@@ -17,45 +17,16 @@ pub(crate) struct SimulateOptions {
     /// The first seed.
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     from: u64,
-    /// Number of nodes in each cluster. Default: the seed decides.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1000))]
-    nodes: Option<u64>,
-    /// How many seeds to run in parallel.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=64))]
-    threads: u64,
-    /// Do not stop at the first violation.
-    #[arg(long)]
-    keep_going: bool,
-    /// Let each cluster live for a month, most of which it sleeps.
-    #[arg(long, conflicts_with = "nodes")]
-    month: bool,
-    /// Let each cluster live for a whole day.
-    #[arg(long, conflicts_with_all = ["nodes", "month"])]
-    day: bool,
-    /// Play a month of issuers' keys: rotations, stolen keys, and outages.
-    #[arg(long, conflicts_with_all = ["nodes", "month", "day"])]
-    issuers: bool,
     /// Play a month of token records: wrong clocks, a database that fails, and backups. A month takes seconds, on all
     /// processors.
-    #[arg(long, conflicts_with_all = ["nodes", "threads", "month", "day", "issuers"])]
+    #[arg(long, conflicts_with = "arguments")]
     records: bool,
     /// Play rechecks of signed tokens: disabled users, provider outages, restarts, and nodes that lose Redis.
-    #[arg(long, conflicts_with_all = ["nodes", "threads", "month", "day", "issuers", "records"])]
+    #[arg(long, conflicts_with_all = ["arguments", "records"])]
     rechecks: bool,
-}
-
-/// What is simulated. `Minute`, `Day` and `Month` simulate a cluster under faults for about that long in virtual time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scenario {
-    Minute,
-    Day,
-    Month,
-    /// A simulated month of JWKS rotations and issuer outages.
-    MonthOfKeys,
-    /// A simulated month of API keys in a database.
-    MonthOfRecords,
-    /// Some minutes of rechecks while the provider fails.
-    Rechecks,
+    /// Passed on to authmesh-sim, such as `--month` or `--threads 4`. `cargo xtask simulate -- --help` lists them.
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
 }
 
 /// Builds the simulation in release mode and runs it, passing its output through.
@@ -77,77 +48,26 @@ pub(crate) fn run(workspace: &Workspace, options: &SimulateOptions) -> Result<Ex
         }
         None => {
             command.args(["run", "--release", "--package", "authmesh-sim", "--"]);
-            command.args(arguments(options));
+            command.args([format!("--seeds={}", options.seeds), format!("--from={}", options.from)]);
+            command.args(&options.arguments);
         }
     }
-    // The simulation itself prints which invariant was violated.
-    match shell::run(&mut command) {
-        Ok(()) => Ok(Exit::Passed),
-        Err(error) => {
-            eprintln!("cargo xtask simulate: {error}");
-            Ok(Exit::Failed)
-        }
-    }
+    shell::run_suite(&mut command)
 }
 
-/// Starts at a random seed, so that each run tries new clusters.
-pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Scenario) -> Result<Exit> {
+/// Starts at a random seed, so that each run tries new clusters. `scenario` is an option such as `--month`.
+pub(crate) fn run_seeds(workspace: &Workspace, seeds: u64, scenario: Option<&str>) -> Result<Exit> {
     // 32 bits leave room to count upwards.
     let from = RandomState::new().hash_one(()) >> 32;
     println!("    to repeat it: --seeds {seeds} --from {from}");
+    let threads = format!("--threads={}", machine::cpu_count());
+    let arguments = ["--keep-going", &threads].into_iter().chain(scenario);
     let options = SimulateOptions {
         seeds,
         from,
-        nodes: None,
-        threads: machine::cpu_count() as u64,
-        keep_going: true,
-        month: scenario == Scenario::Month,
-        day: scenario == Scenario::Day,
-        issuers: scenario == Scenario::MonthOfKeys,
-        records: scenario == Scenario::MonthOfRecords,
-        rechecks: scenario == Scenario::Rechecks,
+        records: scenario == Some("--records"),
+        rechecks: scenario == Some("--rechecks"),
+        arguments: arguments.map(str::to_owned).collect(),
     };
     run(workspace, &options)
-}
-
-fn arguments(options: &SimulateOptions) -> Vec<String> {
-    let mut arguments = Vec::new();
-    let mut add = |name: &str, value: u64| arguments.extend([format!("--{name}"), value.to_string()]);
-    add("seeds", options.seeds);
-    add("from", options.from);
-    add("threads", options.threads);
-    if let Some(nodes) = options.nodes {
-        add("nodes", nodes);
-    }
-    let flags = [
-        (options.keep_going, "--keep-going"),
-        (options.month, "--month"),
-        (options.day, "--day"),
-        (options.issuers, "--issuers"),
-    ];
-    arguments.extend(flags.iter().filter(|(on, _)| *on).map(|(_, flag)| (*flag).to_owned()));
-    arguments
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn all_options_are_passed_on() {
-        let options = SimulateOptions {
-            seeds: 5,
-            from: 7,
-            nodes: Some(3),
-            threads: 2,
-            keep_going: true,
-            month: true,
-            day: false,
-            issuers: true,
-            records: false,
-            rechecks: false,
-        };
-        let all = "--seeds 5 --from 7 --threads 2 --nodes 3 --keep-going --month --issuers";
-        assert_eq!(arguments(&options).join(" "), all);
-    }
 }

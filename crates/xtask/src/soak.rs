@@ -6,13 +6,12 @@ use clap::builder::{PossibleValue, PossibleValuesParser};
 use crate::machine::cpu_count;
 use crate::previous::Profile;
 use crate::shell::run as run_command;
-use crate::simulate::{self, Scenario};
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
 use crate::{
     Exit, Result, bench, chaos, clients, containers, dist, frameworks, fuzz, integration, kubernetes, lint,
-    oldest_rust, platforms, previous, providers, test,
+    oldest_rust, platforms, previous, providers, simulate, test,
 };
 
 const ALL_TESTS: [&str; 2] = ["--", "--include-ignored"];
@@ -32,6 +31,10 @@ pub(crate) struct SoakOptions {
 impl SoakOptions {
     fn seeds(&self, full_count: u64) -> u64 {
         (full_count * self.seed_percent).div_ceil(100)
+    }
+
+    fn simulate(&self, workspace: &Workspace, full_count: u64, scenario: Option<&str>) -> Outcome {
+        to_outcome(simulate::run_seeds(workspace, self.seeds(full_count), scenario))
     }
 
     fn selected(&self) -> impl Iterator<Item = &'static Step> {
@@ -176,48 +179,32 @@ const STEPS: &[Step] = &[
     Step {
         name: "simulation",
         description: "10,000 clusters in virtual time",
-        run: |workspace, _, options| {
-            to_outcome(simulate::run_seeds(workspace, options.seeds(10_000), Scenario::Minute))
-        },
+        run: |workspace, _, options| options.simulate(workspace, 10_000, None),
     },
     Step {
         name: "days",
         description: "a cluster in virtual time for a whole day",
-        run: |workspace, _, options| to_outcome(simulate::run_seeds(workspace, options.seeds(2), Scenario::Day)),
+        run: |workspace, _, options| options.simulate(workspace, 2, Some("--day")),
     },
     Step {
         name: "months",
         description: "1,000 clusters in virtual time for a month",
-        run: |workspace, _, options| to_outcome(simulate::run_seeds(workspace, options.seeds(1000), Scenario::Month)),
+        run: |workspace, _, options| options.simulate(workspace, 1000, Some("--month")),
     },
     Step {
         name: "keys",
         description: "issuers' keys in virtual time for a month, 1,000 times",
-        run: |workspace, _, options| {
-            to_outcome(simulate::run_seeds(
-                workspace,
-                options.seeds(1000),
-                Scenario::MonthOfKeys,
-            ))
-        },
+        run: |workspace, _, options| options.simulate(workspace, 1000, Some("--issuers")),
     },
     Step {
         name: "records",
         description: "token records in virtual time for a month, 1,000 times",
-        run: |workspace, _, options| {
-            to_outcome(simulate::run_seeds(
-                workspace,
-                options.seeds(1000),
-                Scenario::MonthOfRecords,
-            ))
-        },
+        run: |workspace, _, options| options.simulate(workspace, 1000, Some("--records")),
     },
     Step {
         name: "rechecks",
         description: "rechecks in virtual time, 1,000 times",
-        run: |workspace, _, options| {
-            to_outcome(simulate::run_seeds(workspace, options.seeds(1000), Scenario::Rechecks))
-        },
+        run: |workspace, _, options| options.simulate(workspace, 1000, Some("--rechecks")),
     },
     // The test turns off each safety rule of the token table in turn, and expects the checks to fail.
     Step {
@@ -267,17 +254,17 @@ const STEPS: &[Step] = &[
     Step {
         name: "benchmarks",
         description: "each one runs, quickly",
-        run: |workspace, _, _| to_outcome(bench::run(workspace, &bench::BenchOptions::quick())),
+        run: |workspace, _, _| to_outcome(bench::run(workspace, &bench::BenchOptions::quick(workspace))),
     },
     Step {
         name: "kubernetes",
         description: "the chart on a real control plane",
-        run: |workspace, _, _| to_outcome(kubernetes::run(workspace, &kubernetes::KubernetesOptions::default())),
+        run: |workspace, _, _| to_outcome(kubernetes::run(workspace, &[])),
     },
     Step {
         name: "chaos",
         description: "every scenario with a light load",
-        run: |workspace, _, _| to_outcome(chaos::run_all(workspace)),
+        run: |workspace, _, _| to_outcome(chaos::run(workspace, &[])),
     },
     Step {
         name: "busy",
@@ -326,7 +313,7 @@ fn to_outcome(result: Result<Exit>) -> Outcome {
     match result {
         Ok(Exit::Passed) => Outcome::Passed,
         Ok(_) => Outcome::Failed("see above".into()),
-        Err(error) => Outcome::Failed(error.to_string()),
+        Err(error) => error.into(),
     }
 }
 

@@ -4,8 +4,9 @@ use std::panic::resume_unwind;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::table::{Align, Table};
-use crate::{Error, Exit};
+use anyhow::Error;
+
+use crate::{Exit, table};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
@@ -45,7 +46,7 @@ impl From<Result<(), Error>> for Outcome {
 
 impl From<Error> for Outcome {
     fn from(error: Error) -> Self {
-        Self::Failed(error.to_string())
+        Self::Failed(format!("{error:#}"))
     }
 }
 
@@ -66,7 +67,7 @@ impl Steps {
         let started = Instant::now();
         let outcome = work();
         let time = started.elapsed();
-        println!("<== {name}: {} in {}", outcome.label(), format_duration(time));
+        println!("<== {name}: {} in {time:.1?}", outcome.label());
         if !outcome.note().is_empty() {
             println!("    {}", outcome.note());
         }
@@ -99,39 +100,22 @@ impl Steps {
     }
 
     fn summary(&self, command: &str) -> String {
-        let mut table = Table::new([
-            ("step", Align::Left),
-            ("result", Align::Left),
-            ("time", Align::Right),
-            ("note", Align::Left),
-        ]);
+        let mut table = table::new(&["step", "result", "time", "note"], &[2]);
         for step in &self.0 {
             // A note may contain a program's output. The table shows only the first line.
             let note = step.outcome.note().lines().next().unwrap_or_default();
-            table.row([
-                step.name.into(),
-                step.outcome.label().into(),
-                format_duration(step.time),
-                note.into(),
+            table.add_row([
+                step.name,
+                step.outcome.label(),
+                &format!("{:.1} s", step.time.as_secs_f64()),
+                note,
             ]);
         }
         // Steps can overlap, so their times do not add up.
         let first_start = self.0.iter().map(|step| step.started).min();
-        let total = format_duration(first_start.map(|start| start.elapsed()).unwrap_or_default());
+        let total = first_start.map(|start| start.elapsed()).unwrap_or_default();
         let result = if self.any_failed() { "FAILED" } else { "passed" };
-        format!("{}\n{command}: {result} in {total}", table.render())
-    }
-}
-
-/// Formats a duration: `0.4 s`, `12.0 s`, `3 min 07 s`.
-pub(crate) fn format_duration(time: Duration) -> String {
-    // Rounded once, so that 59.96 s is not shown as 60.0 s.
-    let tenths = (time.as_millis() + 50) / 100;
-    if tenths < 600 {
-        format!("{}.{} s", tenths / 10, tenths % 10)
-    } else {
-        let seconds = (time.as_millis() + 500) / 1000;
-        format!("{} min {:02} s", seconds / 60, seconds % 60)
+        format!("{}\n\n{command}: {result} in {total:.1?}", table.trim_fmt())
     }
 }
 
@@ -143,7 +127,7 @@ mod tests {
     fn failed_step_fails_the_command_but_others_still_run() {
         let mut steps = Steps::default();
         steps.run("fmt", "check", || {
-            Err(Error("`cargo fmt` ended with 1\ndetails".into())).into()
+            Err(Error::msg("`cargo fmt` ended with 1\ndetails")).into()
         });
         steps.run("clippy", "lint", || Ok(()).into());
         steps.run("tests", "run", || Outcome::Skipped("the build failed".into()));
@@ -172,15 +156,5 @@ mod tests {
         assert!(summary.contains("warn"));
         assert!(summary.contains("out of reach"));
         assert!(summary.contains("x: passed in "));
-    }
-
-    #[test]
-    fn durations_are_rounded_for_reading() {
-        let ms = Duration::from_millis;
-        assert_eq!(format_duration(ms(0)), "0.0 s");
-        assert_eq!(format_duration(ms(449)), "0.4 s");
-        assert_eq!(format_duration(ms(59_940)), "59.9 s");
-        assert_eq!(format_duration(ms(59_960)), "1 min 00 s");
-        assert_eq!(format_duration(ms(187_000)), "3 min 07 s");
     }
 }

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::anyhow;
 use serde::Deserialize;
 
-use crate::shell::{self, CommandOutput};
-use crate::{Error, Result};
+use crate::{Result, shell};
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Workspace {
@@ -53,15 +53,11 @@ impl Workspace {
         command
             .current_dir(folder)
             .args(["metadata", "--no-deps", "--format-version", "1"]);
-        let CommandOutput { ok, stdout, stderr } = shell::capture(&mut command)?;
-        if !ok {
-            return Err(Error(format!("`cargo metadata` failed:\n{stderr}")));
-        }
-        Self::parse(&stdout)
+        Self::parse(&shell::read(&mut command)?)
     }
 
     fn parse(metadata: &str) -> Result<Self> {
-        serde_json::from_str(metadata).map_err(|e| Error(format!("cannot parse the output of `cargo metadata`: {e}")))
+        serde_json::from_str(metadata).map_err(|e| anyhow!("cannot parse the output of `cargo metadata`: {e}"))
     }
 
     pub(crate) fn root(&self) -> &Path {

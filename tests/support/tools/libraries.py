@@ -42,6 +42,11 @@ def for_dj_rest_auth() -> Path:
     return install("dj-rest-auth", [ROOT / "clients/python/tests/dj-rest-auth.txt"], command) / "site"
 
 
+def for_charts() -> Path:
+    command = [*PIP_INSTALL, "--only-binary=:all:", "--requirement=plot-requirements.txt"]
+    return install("charts", [ROOT / "tests/support/tools/plot-requirements.txt"], command) / "site"
+
+
 def install(name: str, files: list[Path], command: list[str]) -> Path:
     """Runs the command in a new folder with copies of the files, once for each version of them. Returns the folder."""
     digest = hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
