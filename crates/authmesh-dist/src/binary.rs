@@ -4,13 +4,18 @@
 //! because musl's allocator takes a lock on every call, and because we develop and benchmark with glibc. The linker
 //! warns about `getaddrinfo`, but glibc has the `files` and `dns` resolvers built in since version 2.34.
 
+use std::env;
+use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::{env, fs, io};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use fs_err as fs;
+use walkdir::WalkDir;
 
 use crate::source::{Source, cargo};
-use crate::{Error, Result, read, run_for_stdout};
+use crate::{Result, run_for_stdout};
 
 #[derive(Debug)]
 pub(crate) struct Binary {
@@ -50,11 +55,7 @@ pub(crate) fn build(source: &Source) -> Result<Binary> {
     let host = match (env::consts::OS, env::consts::ARCH) {
         ("linux", "x86_64") => Architecture::X86_64,
         ("linux", "aarch64") => Architecture::Aarch64,
-        (os, arch) => {
-            return Err(Error(format!(
-                "releases are made on Linux on x86_64 or aarch64, but this is {os} on {arch}"
-            )));
-        }
+        (os, arch) => bail!("releases are made on Linux on x86_64 or aarch64, but this is {os} on {arch}"),
     };
 
     // With an explicit target, cargo does not pass the flags to build scripts, which must be linked dynamically.
@@ -98,12 +99,8 @@ pub(crate) fn build(source: &Source) -> Result<Binary> {
         .stdin(Stdio::null());
 
     println!("building the program, which takes some minutes");
-    let status = build
-        .status()
-        .map_err(|error| Error(format!("could not start cargo: {error}")))?;
-    if !status.success() {
-        return Err(Error(format!("the build failed: {status}")));
-    }
+    let status = build.status().context("could not start cargo")?;
+    ensure!(status.success(), "the build failed: {status}");
     open(&source.target_dir.join(target).join("dist/authmesh"))
 }
 
@@ -115,22 +112,19 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Binary>> {
             files.push(path.clone());
             continue;
         }
-        let found =
-            find_binaries(path).map_err(|error| Error(format!("could not search {}: {error}", path.display())))?;
-        if found.is_empty() {
-            return Err(Error(format!("{} contains no file named authmesh", path.display())));
-        }
+        let found = find_binaries(path)?;
+        ensure!(!found.is_empty(), "{} contains no file named authmesh", path.display());
         files.extend(found);
     }
     let mut binaries: Vec<Binary> = Vec::new();
     for path in &files {
         let binary = open(path)?;
         if let Some(duplicate) = binaries.iter().find(|p| p.architecture == binary.architecture) {
-            return Err(Error(format!(
+            bail!(
                 "{} and {} are for the same architecture",
                 duplicate.path.display(),
                 path.display()
-            )));
+            );
         }
         binaries.push(binary);
     }
@@ -139,23 +133,21 @@ pub(crate) fn read_all(paths: &[PathBuf]) -> Result<Vec<Binary>> {
 }
 
 /// Finds the binaries at any depth of a folder. Makes them executable, because a downloaded file loses that permission.
-fn find_binaries(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn find_binaries(folder: &Path) -> Result<Vec<PathBuf>> {
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder)? {
+    for entry in WalkDir::new(folder) {
         let entry = entry?;
-        if entry.file_type()?.is_dir() {
-            found.extend(find_binaries(&entry.path())?);
-        } else if entry.file_name() == "authmesh" {
-            fs::set_permissions(entry.path(), fs::Permissions::from_mode(0o755))?;
-            found.push(entry.path());
+        if !entry.file_type().is_dir() && entry.file_name() == "authmesh" {
+            fs::set_permissions(entry.path(), Permissions::from_mode(0o755))?;
+            found.push(entry.into_path());
         }
     }
     Ok(found)
 }
 
 fn open(path: &Path) -> Result<Binary> {
-    let bytes = read(path)?;
-    let architecture = elf_architecture(&bytes).map_err(|reason| Error(format!("{} {reason}", path.display())))?;
+    let bytes = fs::read(path)?;
+    let architecture = elf_architecture(&bytes).map_err(|reason| anyhow!("{} {reason}", path.display()))?;
     Ok(Binary {
         architecture,
         path: path.to_owned(),
@@ -168,13 +160,13 @@ pub(crate) fn run(binaries: &[Binary], arguments: &[&str]) -> Result<String> {
     let native_binary = binaries
         .iter()
         .find(|binary| binary.architecture.rust_name() == env::consts::ARCH)
-        .ok_or_else(|| Error("one of the programs must run on this machine, to make the manual pages".into()))?;
+        .context("one of the programs must run on this machine, to make the manual pages")?;
     run_for_stdout(Command::new(&native_binary.path).args(arguments).env_clear())
 }
 
 /// Reads the architecture of an ELF file, and checks that it is linked statically. The error is a phrase such as
 /// "is not static", which the caller appends to the file's path.
-fn elf_architecture(elf: &[u8]) -> std::result::Result<Architecture, &'static str> {
+fn elf_architecture(elf: &[u8]) -> Result<Architecture, &'static str> {
     const NOT_ELF: &str = "is not a program for 64-bit Linux";
     // The type of the program header that names a dynamic loader.
     const PT_INTERP: u64 = 3;

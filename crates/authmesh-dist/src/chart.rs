@@ -3,15 +3,18 @@
 use std::path::Path;
 use std::process::Command;
 
+use anyhow::{anyhow, bail};
+use fs_err as fs;
+
 use crate::source::Source;
-use crate::{Error, Result, read, read_text, run_for_stdout, temp_dir, write};
+use crate::{Result, run_for_stdout, write};
 
 const CHART_DIR: &str = "helm/authmesh";
 
 /// Packs the chart with the image's digest. `image` is the image's name in a registry. Without it, users must set
 /// `image.repository`.
 pub(crate) fn package(helm: &Path, source: &Source, image: Option<&str>, digest: &str) -> Result<Vec<u8>> {
-    let scratch = temp_dir()?;
+    let scratch = tempfile::tempdir()?;
     let folder = scratch.path().join("authmesh");
     run_for_stdout(
         Command::new("cp")
@@ -20,15 +23,13 @@ pub(crate) fn package(helm: &Path, source: &Source, image: Option<&str>, digest:
             .arg(&folder),
     )?;
 
-    let chart = read_text(&folder.join("Chart.yaml"))?;
+    let chart = fs::read_to_string(folder.join("Chart.yaml"))?;
     for line in [
         format!("version: {}", source.version),
         format!("appVersion: \"{}\"", source.version),
     ] {
         if !chart.lines().any(|actual| actual == line) {
-            return Err(Error(format!(
-                "{CHART_DIR}/Chart.yaml must contain `{line}`, the version of the program"
-            )));
+            bail!("{CHART_DIR}/Chart.yaml must contain `{line}`, the version of the program");
         }
     }
     let mut annotations = format!("annotations:\n  artifacthub.io/license: {}\n", source.license);
@@ -38,14 +39,16 @@ pub(crate) fn package(helm: &Path, source: &Source, image: Option<&str>, digest:
         ));
     }
     write(&folder.join("Chart.yaml"), (chart + &annotations).as_bytes())?;
-    let values = with_image(&read_text(&folder.join("values.yaml"))?, image, digest)?;
+    let values = with_image(&fs::read_to_string(folder.join("values.yaml"))?, image, digest)?;
     write(&folder.join("values.yaml"), values.as_bytes())?;
 
     // Helm records the modification time of each file.
     let touch = ["-exec", "touch", "-d", &format!("@{}", source.timestamp), "{}", "+"];
     run_for_stdout(Command::new("find").arg(&folder).args(touch))?;
     run_for_stdout(Command::new(helm).args(["package", "authmesh"]).current_dir(&scratch))?;
-    read(&scratch.path().join(format!("authmesh-{}.tgz", source.version)))
+    Ok(fs::read(
+        scratch.path().join(format!("authmesh-{}.tgz", source.version)),
+    )?)
 }
 
 /// The text of `values.yaml` with the image's digest and, if there is one, its name.
@@ -59,7 +62,7 @@ fn with_image(values: &str, image: Option<&str>, digest: &str) -> Result<String>
         let line = section
             .lines()
             .find(|line| line.starts_with(&format!("  {key}: ")))
-            .ok_or_else(|| Error(format!("{CHART_DIR}/values.yaml has no image.{key}")))?;
+            .ok_or_else(|| anyhow!("{CHART_DIR}/values.yaml has no image.{key}"))?;
         new_section = new_section.replace(line, &format!("  {key}: {value}"));
     }
     Ok(values.replacen(&section, &new_section, 1))

@@ -4,14 +4,15 @@
 //! change of two formats. The wheel's build backend is pinned in `build-backend.txt`. A pin in `pyproject.toml` would
 //! apply to those users too, and the pinned version does not run on Python 3.9.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use anyhow::Context as _;
+use fs_err as fs;
 use tempfile::TempDir;
 
 use crate::source::Source;
-use crate::{Artifacts, Error, Result, read, run_for_stdout, sha256, temp_dir, write};
+use crate::{Artifacts, Result, run_for_stdout, sha256, write};
 
 const BACKEND_REQUIREMENTS: &str = include_str!("../build-backend.txt");
 
@@ -26,12 +27,9 @@ impl<'a> Packer<'a> {
     /// Fails if a tool is missing, and says what to install.
     pub(crate) fn new(source: &'a Source) -> Result<Self> {
         run_for_stdout(Command::new("npm").arg("--version"))
-            .map_err(|error| Error(format!("install npm, which builds the package for Node.js: {error}")))?;
-        let backend = install_backend(source).map_err(|error| {
-            Error(format!(
-                "the package for Python needs Python 3.10 or newer, pip, and access to a package index: {error}"
-            ))
-        })?;
+            .context("install npm, which builds the package for Node.js")?;
+        let backend = install_backend(source)
+            .context("the package for Python needs Python 3.10 or newer, pip, and access to a package index")?;
         Ok(Self { source, backend })
     }
 
@@ -47,7 +45,7 @@ impl<'a> Packer<'a> {
 
     /// Copies the sources with fixed permissions. npm records them, and those of a clone depend on its owner's umask.
     fn copy_sources(&self) -> Result<TempDir> {
-        let copy = temp_dir()?;
+        let copy = tempfile::tempdir()?;
         let folders = ["clients/node", "clients/python"].map(|folder| self.source.root.join(folder));
         run_for_stdout(Command::new("cp").arg("-RL").args(folders).arg(copy.path()))?;
         run_for_stdout(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(copy.path()))?;
@@ -56,7 +54,7 @@ impl<'a> Packer<'a> {
 
     /// The file name and the content of the wheel.
     fn wheel(&self, project: &Path) -> Result<(String, Vec<u8>)> {
-        let out = temp_dir()?;
+        let out = tempfile::tempdir()?;
         run_for_stdout(
             pip()
                 .args([
@@ -77,7 +75,7 @@ impl<'a> Packer<'a> {
 
 /// The file name and the content of the npm tarball. npm gives all its files the same fixed time.
 fn npm_tarball(project: &Path) -> Result<(String, Vec<u8>)> {
-    let out = temp_dir()?;
+    let out = tempfile::tempdir()?;
     run_for_stdout(
         Command::new("npm")
             .args(["pack", "--offline", "--ignore-scripts", "--no-update-notifier"])
@@ -98,7 +96,8 @@ fn install_backend(source: &Source) -> Result<PathBuf> {
         return Ok(folder);
     }
 
-    let staging = temp_dir_in(&tools)?;
+    fs::create_dir_all(&tools)?;
+    let staging = TempDir::new_in(&tools)?;
     let requirements = staging.path().join("requirements.txt");
     let site = staging.path().join("site");
     write(&requirements, BACKEND_REQUIREMENTS.as_bytes())?;
@@ -112,7 +111,7 @@ fn install_backend(source: &Source) -> Result<PathBuf> {
 
     // The folder gets its name only when it is complete. A parallel run may have been faster.
     match fs::rename(site, &folder) {
-        Err(error) if !folder.exists() => Err(Error(format!("could not create {}: {error}", folder.display()))),
+        Err(error) if !folder.exists() => Err(error.into()),
         _ => Ok(folder),
     }
 }
@@ -123,17 +122,12 @@ fn pip() -> Command {
     command
 }
 
-fn temp_dir_in(parent: &Path) -> Result<TempDir> {
-    fs::create_dir_all(parent)
-        .and_then(|()| tempfile::tempdir_in(parent))
-        .map_err(|error| Error(format!("could not create a folder in {}: {error}", parent.display())))
-}
-
 /// The name and the content of the file that a tool has written into an empty folder.
 fn read_package(folder: &Path) -> Result<(String, Vec<u8>)> {
-    let entry = fs::read_dir(folder)
-        .and_then(|mut entries| entries.next().transpose())
-        .map_err(|error| Error(format!("could not read {}: {error}", folder.display())))?
-        .ok_or_else(|| Error(format!("no package was written to {}", folder.display())))?;
-    Ok((entry.file_name().to_string_lossy().into_owned(), read(&entry.path())?))
+    let entry = fs::read_dir(folder)?.next();
+    let entry = entry.with_context(|| format!("no package was written to {}", folder.display()))??;
+    Ok((
+        entry.file_name().to_string_lossy().into_owned(),
+        fs::read(entry.path())?,
+    ))
 }

@@ -3,22 +3,24 @@
 use std::path::Path;
 use std::process::Command;
 
+use fs_err as fs;
+
 use crate::binary::Binary;
 use crate::documents::Documents;
 use crate::source::Source;
 use crate::tree::gzip;
-use crate::{Result, read, run_for_stdout, temp_dir, write};
+use crate::{Result, run_for_stdout, write};
 
 /// Builds the `.deb` file.
 pub(crate) fn package(cargo_deb: &Path, source: &Source, binary: &Binary, documents: &Documents) -> Result<Vec<u8>> {
     // cargo-deb reads the assets named `target/release/...` from here.
-    let target_dir = temp_dir()?;
+    let target_dir = tempfile::tempdir()?;
     let triple = binary.architecture.target_triple();
     let assets = target_dir.path().join(&triple).join("release");
     write(&assets.join("authmesh"), &binary.bytes)?;
     write(&assets.join("doc/authmesh.toml"), documents.settings.as_bytes())?;
     write(&assets.join("doc/copyright"), documents.licenses.as_bytes())?;
-    let changelog = read(&source.root.join("CHANGELOG.md"))?;
+    let changelog = fs::read(source.root.join("CHANGELOG.md"))?;
     write(&assets.join("doc/changelog.gz"), &gzip(&changelog)?)?;
     for (name, page) in &documents.man_pages {
         write(&assets.join(format!("man/{name}.gz")), &gzip(page)?)?;
@@ -39,5 +41,5 @@ pub(crate) fn package(cargo_deb: &Path, source: &Source, binary: &Binary, docume
             .env("CARGO_TARGET_DIR", target_dir.path())
             .env("SOURCE_DATE_EPOCH", source.timestamp.to_string()),
     )?;
-    read(&package)
+    Ok(fs::read(package)?)
 }

@@ -1,12 +1,13 @@
 //! Documents that ship with the `authmesh` binary: man pages, completions, settings and licences.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::Path;
 
+use fs_err as fs;
+
+use crate::Result;
 use crate::binary::{self, Binary};
 use crate::source::{Package, Source};
-use crate::{Error, Result, read, read_text, temp_dir};
 
 #[derive(Debug)]
 pub(crate) struct Documents {
@@ -23,13 +24,15 @@ pub(crate) struct Documents {
 impl Documents {
     /// Runs one of the binaries to generate the documents, and collects the licences.
     pub(crate) fn generate(source: &Source, binaries: &[Binary]) -> Result<Self> {
-        let temp_dir_error = |error| Error(format!("could not use a temporary folder: {error}"));
-        let folder = temp_dir()?;
+        let folder = tempfile::tempdir()?;
         binary::run(binaries, &["man", &folder.path().to_string_lossy()])?;
         let mut man_pages = BTreeMap::new();
-        for entry in fs::read_dir(folder.path()).map_err(temp_dir_error)? {
-            let entry = entry.map_err(temp_dir_error)?;
-            man_pages.insert(entry.file_name().to_string_lossy().into_owned(), read(&entry.path())?);
+        for entry in fs::read_dir(folder.path())? {
+            let entry = entry?;
+            man_pages.insert(
+                entry.file_name().to_string_lossy().into_owned(),
+                fs::read(entry.path())?,
+            );
         }
         let mut completions = BTreeMap::new();
         for (shell, name) in [("bash", "authmesh"), ("zsh", "_authmesh"), ("fish", "authmesh.fish")] {
@@ -39,23 +42,22 @@ impl Documents {
             .first()
             .map(|binary| binary.architecture.target_triple())
             .unwrap_or_default();
-        let graph = source.dependency_graph(&target)?;
         Ok(Self {
             man_pages,
             completions,
             settings: binary::run(binaries, &["config", "default"])?,
-            licenses: licenses(source, &graph.linked_packages()?)?,
+            licenses: licenses(source, &source.linked_packages(&target)?)?,
         })
     }
 }
 
 /// Lists the crates with the texts of their licences. A text that several crates have appears once.
-fn licenses(source: &Source, packages: &[&Package]) -> Result<String> {
+fn licenses(source: &Source, packages: &[Package]) -> Result<String> {
     let mut text = format!(
         "authmesh is licensed under {}, at your choice.\n\n{}\n{}\n",
         source.license,
-        read_text(&source.root.join("LICENSE-MIT"))?,
-        read_text(&source.root.join("LICENSE-APACHE"))?
+        fs::read_to_string(source.root.join("LICENSE-MIT"))?,
+        fs::read_to_string(source.root.join("LICENSE-APACHE"))?
     );
     let mut crates_by_notice: BTreeMap<String, Vec<String>> = BTreeMap::new();
     text.push_str(
@@ -85,8 +87,6 @@ fn licenses(source: &Source, packages: &[&Package]) -> Result<String> {
 }
 
 fn read_license_files(folder: &Path) -> Result<Vec<String>> {
-    let entries =
-        fs::read_dir(folder).map_err(|error| Error(format!("could not read {}: {error}", folder.display())))?;
     let is_notice = |name: &str| {
         let name = name.to_ascii_uppercase();
         ["LICENSE", "LICENCE", "COPYING", "NOTICE", "COPYRIGHT"]
@@ -94,9 +94,9 @@ fn read_license_files(folder: &Path) -> Result<Vec<String>> {
             .any(|start| name.starts_with(start))
     };
     let mut texts = Vec::new();
-    for entry in entries.flatten() {
+    for entry in fs::read_dir(folder)?.flatten() {
         if is_notice(&entry.file_name().to_string_lossy()) && entry.path().is_file() {
-            texts.push(String::from_utf8_lossy(&read(&entry.path())?).into_owned());
+            texts.push(String::from_utf8_lossy(&fs::read(entry.path())?).into_owned());
         }
     }
     texts.sort();

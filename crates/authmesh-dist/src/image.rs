@@ -4,8 +4,7 @@
 //!
 //! umoci cannot write this image: it has no option for Docker's health check, and creates no index of architectures.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use pem::{EncodeConfig, LineEnding, Pem};
 use serde_json::{Value, json};
 
 use crate::binary::Binary;
@@ -40,7 +39,7 @@ pub(crate) struct Image {
 }
 
 /// Validates an image name without tag and digest, such as `registry.example.com/authmesh`.
-pub(crate) fn parse_name(text: &str) -> std::result::Result<String, String> {
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     let is_valid_part = |part: &str| {
         !part.is_empty()
             && part
@@ -85,13 +84,13 @@ const LAYER_TYPE: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 /// Builds the image `name`, with one binary for each architecture.
 pub(crate) fn build(source: &Source, binaries: &[Binary], documents: &Documents, name: &str) -> Result<Image> {
     let mut layout = Layout::default();
-    let labels = labels(source)?;
+    let labels = labels(source);
     let mut manifests = Vec::new();
     let mut docker_manifests = Vec::new();
     for binary in binaries {
         let layer = layer(binary, documents).tar(source.timestamp)?;
         let layer_blob = layout.add(LAYER_TYPE, &gzip(&layer)?);
-        let config = config(source, binary, &labels, &sha256(&layer))?;
+        let config = config(source, binary, &labels, &sha256(&layer));
         let config = layout.add_json(CONFIG_TYPE, &config);
         docker_manifests.push(json!({
             "Config": blob_path(&config),
@@ -132,21 +131,21 @@ fn blob_path(descriptor: &Value) -> String {
     format!("blobs/{}", digest.replace(':', "/"))
 }
 
-fn labels(source: &Source) -> Result<Value> {
-    Ok(json!({
+fn labels(source: &Source) -> Value {
+    json!({
         "org.opencontainers.image.title": "authmesh",
         "org.opencontainers.image.description": "A distributed auth cache that verifies tokens and revokes them on all nodes.",
-        "org.opencontainers.image.created": source.rfc3339_timestamp()?,
+        "org.opencontainers.image.created": source.rfc3339_timestamp(),
         "org.opencontainers.image.version": source.version,
         "org.opencontainers.image.revision": source.revision.as_deref().unwrap_or_default(),
         "org.opencontainers.image.licenses": source.license,
-    }))
+    })
 }
 
-fn config(source: &Source, binary: &Binary, labels: &Value, layer_digest: &str) -> Result<Value> {
+fn config(source: &Source, binary: &Binary, labels: &Value, layer_digest: &str) -> Value {
     let nanos_per_second = 1_000_000_000_u64;
-    Ok(json!({
-        "created": source.rfc3339_timestamp()?,
+    json!({
+        "created": source.rfc3339_timestamp(),
         "os": "linux",
         "architecture": binary.architecture.debian_name(),
         "config": {
@@ -166,8 +165,8 @@ fn config(source: &Source, binary: &Binary, labels: &Value, layer_digest: &str) 
             },
         },
         "rootfs": { "type": "layers", "diff_ids": [format!("sha256:{layer_digest}")] },
-        "history": [{ "created": source.rfc3339_timestamp()?, "created_by": "cargo xtask dist" }],
-    }))
+        "history": [{ "created": source.rfc3339_timestamp(), "created_by": "cargo xtask dist" }],
+    })
 }
 
 fn layer(binary: &Binary, documents: &Documents) -> Tree {
@@ -192,20 +191,9 @@ fn layer(binary: &Binary, documents: &Documents) -> Tree {
 
 /// Mozilla's CA certificates, in the version that `Cargo.lock` pins.
 fn ca_bundle() -> String {
-    let pem = |der: &[u8]| {
-        let text = STANDARD.encode(der);
-        let lines: Vec<&str> = text
-            .as_bytes()
-            .chunks(64)
-            .filter_map(|line| std::str::from_utf8(line).ok())
-            .collect();
-        format!(
-            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-            lines.join("\n")
-        )
-    };
-    webpki_root_certs::TLS_SERVER_ROOT_CERTS
-        .iter()
-        .map(|der| pem(der))
+    let config = EncodeConfig::new().set_line_ending(LineEnding::LF);
+    let certificates = webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter();
+    certificates
+        .map(|der| pem::encode_config(&Pem::new("CERTIFICATE", der.as_ref()), config))
         .collect()
 }

@@ -27,14 +27,13 @@ mod source;
 mod tools;
 mod tree;
 
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+use anyhow::{Context as _, Result, ensure};
 use clap::Parser;
+use fs_err as fs;
 use sha2::{Digest as _, Sha256};
-use tempfile::TempDir;
 
 use crate::binary::Binary;
 use crate::clients::Packer;
@@ -77,22 +76,11 @@ struct Options {
     only_clients: bool,
 }
 
-#[derive(Debug)]
-struct Error(String);
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-type Result<T> = std::result::Result<T, Error>;
-
 fn main() -> ExitCode {
     match run(&Options::parse()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("cargo xtask dist: {error}");
+            eprintln!("cargo xtask dist: {error:#}");
             ExitCode::FAILURE
         }
     }
@@ -178,16 +166,14 @@ struct Artifacts {
 impl Artifacts {
     /// Starts with an empty folder, so that no file of an earlier run remains.
     fn new(folder: &Path) -> Result<Self> {
-        let folder_error = |error| Error(format!("could not empty {}: {error}", folder.display()));
         if folder.exists() {
             let is_empty = fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_none());
-            if !is_empty && !folder.join(CHECKSUM_FILE).exists() {
-                return Err(Error(format!(
-                    "{} contains other files: choose a folder that is empty or missing",
-                    folder.display()
-                )));
-            }
-            fs::remove_dir_all(folder).map_err(folder_error)?;
+            ensure!(
+                is_empty || folder.join(CHECKSUM_FILE).exists(),
+                "{} contains other files: choose a folder that is empty or missing",
+                folder.display()
+            );
+            fs::remove_dir_all(folder)?;
         }
         // If this run is interrupted, this file tells the next run that it may empty the folder.
         write(&folder.join(CHECKSUM_FILE), b"")?;
@@ -218,37 +204,16 @@ fn sha256(bytes: &[u8]) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 
-fn temp_dir() -> Result<TempDir> {
-    tempfile::tempdir().map_err(|error| Error(format!("could not create a temporary folder: {error}")))
-}
-
 /// Also creates the file's folder.
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {
-    let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
-    folder
-        .and_then(|()| fs::write(path, bytes))
-        .map_err(|error| Error(format!("could not write {}: {error}", path.display())))
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))
-}
-
-fn read_text(path: &Path) -> Result<String> {
-    fs::read_to_string(path).map_err(|error| Error(format!("could not read {}: {error}", path.display())))
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    Ok(fs::write(path, bytes)?)
 }
 
 fn run_for_stdout(command: &mut Command) -> Result<String> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let result = command
-        .output()
-        .map_err(|error| Error(format!("could not start {name}: {error}")))?;
-    if !result.status.success() {
-        return Err(Error(format!(
-            "{name} failed: {}\n{}",
-            result.status,
-            String::from_utf8_lossy(&result.stderr)
-        )));
-    }
-    String::from_utf8(result.stdout).map_err(|_| Error(format!("the output of {name} is not text")))
+    let result = command.output().with_context(|| format!("could not start {name}"))?;
+    let errors = String::from_utf8_lossy(&result.stderr);
+    ensure!(result.status.success(), "{name} failed: {}\n{errors}", result.status);
+    String::from_utf8(result.stdout).with_context(|| format!("the output of {name} is not text"))
 }

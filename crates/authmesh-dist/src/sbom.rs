@@ -1,14 +1,15 @@
 //! The software bill of materials, which cargo-cyclonedx writes.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use anyhow::Context as _;
+use fs_err as fs;
 use serde_json::{Value, json};
 
 use crate::binary::Architecture;
 use crate::source::Source;
-use crate::{Error, Result, read_text, run_for_stdout};
+use crate::{Result, run_for_stdout};
 
 pub(crate) fn generate(cargo_cyclonedx: &Path, source: &Source, architecture: Architecture) -> Result<String> {
     let text = run_for_stdout(
@@ -22,7 +23,11 @@ pub(crate) fn generate(cargo_cyclonedx: &Path, source: &Source, architecture: Ar
             .current_dir(&source.root)
             .env("SOURCE_DATE_EPOCH", source.timestamp.to_string()),
     )
-    .and_then(|_| read_text(&source.root.join("crates/authmesh-server/sbom.cdx.json")));
+    .and_then(|_| {
+        Ok(fs::read_to_string(
+            source.root.join("crates/authmesh-server/sbom.cdx.json"),
+        )?)
+    });
     // It writes a file beside the manifest of every member, and has no option to select one.
     for manifest in &source.manifests {
         let _ = fs::remove_file(manifest.with_file_name("sbom.cdx.json"));
@@ -30,10 +35,9 @@ pub(crate) fn generate(cargo_cyclonedx: &Path, source: &Source, architecture: Ar
 
     // Cargo's package IDs contain the path of this checkout.
     let text = text?.replace(&format!("file://{}", source.root.display()), "file:///authmesh");
-    let mut document: Value = serde_json::from_str(&text)
-        .map_err(|error| Error(format!("cannot parse the output of cargo-cyclonedx: {error}")))?;
+    let mut document: Value = serde_json::from_str(&text).context("cannot parse the output of cargo-cyclonedx")?;
     let components = document["components"].as_array_mut();
-    let components = components.ok_or_else(|| Error("cargo-cyclonedx lists no components".into()))?;
+    let components = components.context("cargo-cyclonedx lists no components")?;
     components.extend([standard_library(source)?, glibc()?]);
     Ok(format!("{document:#}\n"))
 }
@@ -44,7 +48,7 @@ fn glibc() -> Result<Value> {
     let version = text
         .split_whitespace()
         .nth(1)
-        .ok_or_else(|| Error("`getconf GNU_LIBC_VERSION` names no version".into()))?;
+        .context("`getconf GNU_LIBC_VERSION` names no version")?;
     Ok(json!({
         "type": "library",
         "bom-ref": "glibc",

@@ -1,13 +1,14 @@
 //! What git and cargo know about this checkout.
 
-use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
+use anyhow::{Context as _, anyhow};
 use serde::Deserialize;
 
-use crate::{Error, Result, run_for_stdout};
+use crate::{Result, run_for_stdout};
 
 /// The checkout that a release is built from.
 #[derive(Debug)]
@@ -24,45 +25,14 @@ pub(crate) struct Source {
     pub(crate) manifests: Vec<PathBuf>,
 }
 
-/// The dependencies of the `authmesh` binary on one platform, as `cargo metadata` describes them.
-#[derive(Debug, Deserialize)]
-pub(crate) struct Graph {
-    packages: Vec<Package>,
-    resolve: Resolve,
-}
-
 #[derive(Debug, Deserialize)]
 pub(crate) struct Package {
-    id: String,
     pub(crate) name: String,
     pub(crate) version: String,
     pub(crate) license: Option<String>,
     /// The registry that the crate comes from. `None` for the crates of this repository.
     pub(crate) source: Option<String>,
     pub(crate) manifest_path: PathBuf,
-}
-
-#[derive(Debug, Deserialize)]
-struct Resolve {
-    nodes: Vec<Node>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Node {
-    id: String,
-    deps: Vec<Dependency>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Dependency {
-    pkg: String,
-    dep_kinds: Vec<DependencyKind>,
-}
-
-#[derive(Debug, Deserialize)]
-struct DependencyKind {
-    /// `dev` or `build`. `None` for a normal dependency, which is linked into the binary.
-    kind: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -88,10 +58,10 @@ impl Source {
         if tag.strip_prefix('v') == Some(&self.version) {
             return Ok(());
         }
-        Err(Error(format!(
+        Err(anyhow!(
             "the tag {tag} does not match the version {0} in Cargo.toml: change the version, or use the tag v{0}",
             self.version
-        )))
+        ))
     }
 
     /// Finds the checkout that this program was built from.
@@ -113,7 +83,7 @@ impl Source {
             .packages
             .into_iter()
             .find(|package| package.name == "authmesh-server")
-            .ok_or_else(|| Error("this workspace has no package authmesh-server".into()))?;
+            .context("this workspace has no package authmesh-server")?;
 
         let root = workspace.workspace_root;
         let git = |arguments: &[&str]| run_for_stdout(Command::new("git").current_dir(&root).args(arguments));
@@ -124,16 +94,13 @@ impl Source {
 
         let timestamp = match env::var("SOURCE_DATE_EPOCH") {
             Ok(text) => text,
-            Err(_) => git(&["log", "-1", "--format=%ct"]).map_err(|error| {
-                Error(format!(
-                    "the time of the commit is unknown: set SOURCE_DATE_EPOCH to seconds since 1970. {error}"
-                ))
-            })?,
+            Err(_) => git(&["log", "-1", "--format=%ct"])
+                .context("the time of the commit is unknown: set SOURCE_DATE_EPOCH to seconds since 1970")?,
         };
         let timestamp = timestamp
             .trim()
             .parse()
-            .map_err(|_| Error("SOURCE_DATE_EPOCH must be a number of seconds since 1970".into()))?;
+            .context("SOURCE_DATE_EPOCH must be a number of seconds since 1970")?;
 
         Ok(Self {
             root,
@@ -146,55 +113,37 @@ impl Source {
         })
     }
 
-    pub(crate) fn rfc3339_timestamp(&self) -> Result<String> {
-        let time = format!("@{}", self.timestamp);
-        let text = run_for_stdout(Command::new("date").args(["-u", "-d", &time, "+%Y-%m-%dT%H:%M:%SZ"]))?;
-        Ok(text.trim().to_owned())
+    pub(crate) fn rfc3339_timestamp(&self) -> String {
+        humantime::format_rfc3339(UNIX_EPOCH + Duration::from_secs(self.timestamp)).to_string()
     }
 
-    pub(crate) fn dependency_graph(&self, platform: &str) -> Result<Graph> {
-        let mut metadata = cargo();
-        metadata.current_dir(&self.root).args([
+    /// The packages whose code is in the binary for a platform.
+    pub(crate) fn linked_packages(&self, platform: &str) -> Result<Vec<Package>> {
+        let run = |arguments: &[&str]| run_for_stdout(cargo().current_dir(&self.root).args(arguments).arg("--locked"));
+        let tree = run(&[
+            "tree",
+            "-p=authmesh-server",
+            "--edges=normal",
+            "--prefix=none",
+            "--target",
+            platform,
+        ])?;
+        let is_linked = |package: &Package| {
+            let words = [package.name.as_str(), &format!("v{}", package.version)];
+            tree.lines().any(|line| line.split(' ').take(2).eq(words))
+        };
+        let workspace: Workspace = parse(&run(&[
             "metadata",
-            "--locked",
-            "--format-version",
-            "1",
+            "--format-version=1",
             "--filter-platform",
             platform,
-        ]);
-        parse(&run_for_stdout(&mut metadata)?)
-    }
-}
-
-impl Graph {
-    /// The packages whose code is in the binary, in the order of their IDs.
-    pub(crate) fn linked_packages(&self) -> Result<Vec<&Package>> {
-        let packages: BTreeMap<&str, &Package> = self.packages.iter().map(|p| (p.id.as_str(), p)).collect();
-        let nodes: BTreeMap<&str, &Node> = self.resolve.nodes.iter().map(|n| (n.id.as_str(), n)).collect();
-        let mut pending: Vec<&str> = self
-            .packages
-            .iter()
-            .filter(|package| package.name == "authmesh-server")
-            .map(|package| package.id.as_str())
-            .collect();
-        let mut packages_by_id = BTreeMap::new();
-        while let Some(id) = pending.pop() {
-            if packages_by_id.contains_key(id) {
-                continue;
-            }
-            let (Some(package), Some(node)) = (packages.get(id), nodes.get(id)) else {
-                return Err(Error(format!("cargo does not describe {id}")));
-            };
-            let is_normal = |dependency: &&Dependency| dependency.dep_kinds.iter().any(|kind| kind.kind.is_none());
-            pending.extend(node.deps.iter().filter(is_normal).map(|dep| dep.pkg.as_str()));
-            packages_by_id.insert(id, *package);
-        }
-        Ok(packages_by_id.into_values().collect())
+        ])?)?;
+        Ok(workspace.packages.into_iter().filter(is_linked).collect())
     }
 }
 
 fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T> {
-    serde_json::from_str(text).map_err(|error| Error(format!("cannot parse the output of `cargo metadata`: {error}")))
+    serde_json::from_str(text).context("cannot parse the output of `cargo metadata`")
 }
 
 #[cfg(test)]

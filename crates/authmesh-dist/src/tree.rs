@@ -6,7 +6,7 @@ use std::io::Write as _;
 use flate2::{Compression, GzBuilder};
 use tar::{Builder, EntryType, Header};
 
-use crate::{Error, Result};
+use crate::Result;
 
 /// Files and folders by path, without a leading slash. Parent folders are added automatically.
 #[derive(Debug, Default, Clone)]
@@ -47,7 +47,6 @@ impl Tree {
 
     /// The archive, with `timestamp` (seconds since 1970) as the time of every entry.
     pub(crate) fn tar(&self, timestamp: u64) -> Result<Vec<u8>> {
-        let write_error = |error| Error(format!("could not write an archive: {error}"));
         let mut archive = Builder::new(Vec::new());
         for (path, entry) in &self.0 {
             let mut header = Header::new_gnu();
@@ -62,9 +61,9 @@ impl Tree {
             header.set_mtime(timestamp);
             let content = entry.content.as_deref().unwrap_or_default();
             header.set_size(content.len() as u64);
-            archive.append_data(&mut header, path, content).map_err(write_error)?;
+            archive.append_data(&mut header, path, content)?;
         }
-        archive.into_inner().map_err(write_error)
+        Ok(archive.into_inner()?)
     }
 
     pub(crate) fn tar_gz(&self, timestamp: u64) -> Result<Vec<u8>> {
@@ -75,8 +74,6 @@ impl Tree {
 /// Compresses without a file name or timestamp in the header.
 pub(crate) fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut writer = GzBuilder::new().mtime(0).write(Vec::new(), Compression::default());
-    writer
-        .write_all(bytes)
-        .and_then(|()| writer.finish())
-        .map_err(|error| Error(format!("could not compress: {error}")))
+    writer.write_all(bytes)?;
+    Ok(writer.finish()?)
 }
