@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Instant, UNIX_EPOCH};
+use std::time::Instant;
 
 use authmesh_test_support::forge::with_broken_signature;
 use authmesh_test_support::idp::{Idp, Order};
@@ -113,7 +113,7 @@ impl Tokens {
     /// Creates invalid tokens: expired, for another service, from an unknown issuer, and with a wrong signature. They
     /// are recorded with subject 0 and session 0, which no user has.
     pub fn add_invalid_tokens(&self) {
-        let now = unix_now();
+        let now = authmesh_test_support::now();
         let expired = json!({"iat": now - 7_200, "exp": now - 3_600});
         for claims in [
             expired,
@@ -127,7 +127,7 @@ impl Tokens {
     }
 
     fn issue(&self, issuer: usize, subject: u32, session: u32, extra_claims: Value, kind: Kind) -> TokenId {
-        let now = unix_now();
+        let now = authmesh_test_support::now();
         let mut claims = json!({
             "sub": subject_name(subject),
             "sid": session_name(subject, session),
@@ -256,10 +256,6 @@ async fn real_token(idp: &Idp, subject: u32, session: u32) -> String {
         ..Order::default()
     };
     idp.token(order).await
-}
-
-fn unix_now() -> u64 {
-    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_secs())
 }
 
 fn subject_name(subject: u32) -> String {

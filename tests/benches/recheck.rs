@@ -20,6 +20,7 @@ use authmesh_core::ports::{BoxFuture, TokenSource, TokenState, UpstreamError};
 use authmesh_core::{AuthMesh, KeyRing, UpstreamRules, Verifier};
 use authmesh_test_support::bench::issuer::{ISSUER, Issuer, builder};
 use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::process::memory_kib;
 use authmesh_test_support::rng::Rng;
 use authmesh_testkit::TestClock;
 use tokio::sync::Semaphore;
@@ -93,8 +94,7 @@ impl TokenSource for Provider {
 
 /// Starts the nodes of a cluster whose clock follows the virtual time.
 async fn cluster(issuer: &Issuer, provider: &Arc<Provider>, count: usize) -> Vec<AuthMesh> {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
-    let clock = Arc::new(TestClock::at(now));
+    let clock = Arc::new(TestClock::at(authmesh_test_support::now()));
     let cluster = Cluster::with(Limits::default(), Arc::clone(&clock) as _);
     let mut nodes = Vec::new();
     for n in 0..count {
@@ -201,9 +201,7 @@ async fn overload(issuer: &Issuer, count: usize, lifetimes: u32) -> Vec<Figure> 
 }
 
 fn resident_mib() -> f64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("this part needs Linux");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<f64>().unwrap() / 1024.0
+    memory_kib(std::process::id(), "VmRSS") as f64 / 1024.0
 }
 
 fn hit(issuer: &Issuer, rounds: usize) -> Figure {

@@ -27,6 +27,7 @@ use authmesh_proto::statement::{Note, Revocation, RevocationKey, to_full_hour};
 use authmesh_proto::time::Now;
 use authmesh_test_support::bench::issuer::{ISSUER, NO_KEYS, builder};
 use authmesh_test_support::bench::{self, Figure, median, per_item, runtime};
+use authmesh_test_support::process::{memory_kib, run};
 use authmesh_test_support::rng::Rng;
 
 /// Range of the expiry times: the default maximum lifetime of tokens.
@@ -162,10 +163,7 @@ fn fill_table(count: usize, notes: Notes, namer: &Namer) -> (RevocationTable, Ve
 
 /// Returns the resident memory of this process in bytes.
 fn resident() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").expect("this benchmark requires /proc");
-    let pages: u64 = statm.split(' ').nth(1).unwrap().parse().unwrap();
-    // All supported systems use this page size.
-    pages * 4096
+    memory_kib(std::process::id(), "VmRSS") * 1024
 }
 
 /// Returns how many bytes the process grows by when it stores revocations.
@@ -184,12 +182,8 @@ fn growth(count: usize, notes: Notes) -> u64 {
 fn memory(run_size: &RunSize) -> Vec<Figure> {
     let each = |notes: Notes| {
         let this = std::env::current_exe().expect("could not get the path of this program");
-        let child = Command::new(this)
-            .args([MEASURE_MEMORY_FLAG, &run_size.revocations.to_string(), notes.word()])
-            .output();
-        let output = child.expect("could not start this program again");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        let bytes: f64 = String::from_utf8_lossy(&output.stdout).trim().parse().unwrap();
+        let arguments = [MEASURE_MEMORY_FLAG, &run_size.revocations.to_string(), notes.word()];
+        let bytes: f64 = run(Command::new(this).args(arguments)).trim().parse().unwrap();
         bytes / run_size.revocations as f64
     };
     let revocations = run_size.revocations;

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use authmesh_test_support::certificates::Authority;
 use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::ports::Port;
-use authmesh_test_support::process::{NotReady, Process, command, started};
+use authmesh_test_support::process::{NotReady, Process, command, started, try_run};
 use authmesh_test_support::tools;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -110,9 +110,8 @@ async fn server(shape: &Shape, files: &Files, index: usize, port: &Port, peers: 
 
 /// Runs a program. Returns whether it succeeded, and its complete output.
 pub(crate) fn output(run: &mut Command) -> (bool, String) {
-    let output = run.output().expect("the program runs");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    (output.status.success(), text)
+    let (code, text) = try_run(run, "");
+    (code == 0, text)
 }
 
 fn start_manager(files: &Files, peers: &str) -> Process {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::PathBuf;
+use std::process::Command;
 use std::sync::OnceLock;
 
+use authmesh_test_support::process::{run, run_with_input};
 use authmesh_test_support::repository::{files, root};
 use authmesh_test_support::tools;
 use aws_lc_rs::digest::{Context, SHA256};
@@ -164,7 +164,8 @@ pub(crate) struct RenderInputs {
 pub(crate) fn rendered(inputs: &RenderInputs) -> &'static RenderResults {
     static RENDERED: OnceLock<RenderResults> = OnceLock::new();
     RENDERED.get_or_init(|| {
-        let python = tools::python();
+        let mut render = Command::new(tools::python());
+        render.arg(root().join("tests/chart/tools/render.py"));
         let manifests = files(&root().join("docs/snippets"))
             .into_iter()
             .chain(files(&directory().join("examples")))
@@ -185,31 +186,9 @@ pub(crate) fn rendered(inputs: &RenderInputs) -> &'static RenderResults {
             "manifests": manifests.collect::<Vec<_>>(),
         })
         .to_string();
-        let text = cached(&input_json, || render(&python, &input_json));
+        let text = cached(&input_json, || run_with_input(&mut render, &input_json));
         serde_json::from_str(&text).expect("the output of render.py is valid")
     })
-}
-
-fn render(python: &Path, input_json: &str) -> String {
-    let mut run = Command::new(python)
-        .arg(root().join("tests/chart/tools/render.py"))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("python runs");
-    run.stdin
-        .take()
-        .expect("stdin is piped")
-        .write_all(input_json.as_bytes())
-        .expect("render.py reads its order");
-    let output = run.wait_with_output().expect("render.py can be waited for");
-    assert!(
-        output.status.success(),
-        "render.py failed:\n{}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8(output.stdout).expect("JSON is text")
 }
 
 /// Shares the results between test processes, because some test runners start one for each test. The file name contains
@@ -224,11 +203,7 @@ fn cached(input_json: &str, work: impl FnOnce() -> String) -> String {
             hasher.update(&fs::read(&file).expect("a file of the repository"));
         }
     }
-    let settings = Command::new(tools::authmesh_binary())
-        .args(["config", "settings"])
-        .output()
-        .expect("authmesh runs");
-    hasher.update(&settings.stdout);
+    hasher.update(run(Command::new(tools::authmesh_binary()).args(["config", "settings"])).as_bytes());
     let name = hex::encode(&hasher.finish().as_ref()[..12]);
     let folder = tools::target_dir().join("tmp/chart");
     fs::create_dir_all(&folder).expect("target/tmp/chart");

@@ -4,6 +4,7 @@ use std::fs;
 use std::process::Command;
 
 use authmesh_test_support::manual::block;
+use authmesh_test_support::process::run;
 use authmesh_test_support::{repository, tools};
 use serde_json::{Value, json};
 
@@ -18,16 +19,12 @@ fn shape() -> &'static Shape {
 fn render(template: &str, values: Value) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, with(values).to_string()).unwrap();
-    let output = Command::new(tools::helm3())
+    run(Command::new(tools::helm3())
         .args(["template", "--namespace=auth", "--kube-version=1.30.0", "authmesh"])
         .arg(rendering::directory())
         .arg(format!("--show-only=templates/{template}.yaml"))
         .arg("--values")
-        .arg(file.path())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
+        .arg(file.path()))
 }
 
 #[test]

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::cases::{merge, rendered, with};
 use super::config::{Root, usual};
+use super::live::output;
 
 /// Returns values, and whether they are valid.
 pub(crate) fn cases() -> Vec<(Value, bool)> {
@@ -340,17 +341,12 @@ fn chart_and_node_refuse_the_same_settings() {
     let mut wrong = Vec::new();
     for ((values, good), (chart, config)) in cases.iter().zip(&rendered.settings_refused) {
         fs::write(&file, root.text(config)).unwrap();
-        let output = command(tools::authmesh_binary())
-            .args(["config", "check"])
-            .arg(&file)
-            .output()
-            .unwrap();
-        let node = String::from_utf8_lossy(&output.stderr);
+        let (is_valid, node) = output(command(tools::authmesh_binary()).args(["config", "check"]).arg(&file));
         // Here, the node can read files that are not mounted in the pod.
         let unmounted = chart
             .as_ref()
             .is_some_and(|error| error.contains("not in a mounted volume"));
-        if output.status.success() != *good && !unmounted {
+        if is_valid != *good && !unmounted {
             wrong.push(format!("a node: {node}\n{values}"));
         }
         if chart.is_none() != *good {

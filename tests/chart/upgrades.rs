@@ -1,8 +1,8 @@
 //! Tests installations while a workload exists. Its nodes and volumes must remain.
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
+use authmesh_test_support::process::run_with_input;
 use authmesh_test_support::repository;
 use authmesh_test_support::tools;
 use serde_json::{Value, json};
@@ -167,20 +167,9 @@ fn upgrades_renew_the_certificates_of_valkey() {
         "chart": rendering::directory(),
         "values": with(json!({"redis": {"url": []}, "valkey": {"enabled": true}})),
     });
-    let mut run = Command::new(tools::python())
-        .arg(repository::root().join("tests/chart/tools/renewals.py"))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    run.stdin
-        .take()
-        .unwrap()
-        .write_all(order.to_string().as_bytes())
-        .unwrap();
-    let output = run.wait_with_output().unwrap();
-    assert!(output.status.success());
-    let upgrades: Vec<Value> = serde_json::from_slice(&output.stdout).unwrap();
+    let script = repository::root().join("tests/chart/tools/renewals.py");
+    let output = run_with_input(Command::new(tools::python()).arg(script), order.to_string());
+    let upgrades: Vec<Value> = serde_json::from_str(&output).unwrap();
     let expected = [
         ("installed", 1, false, false),
         ("after 300 days", 1, false, false),

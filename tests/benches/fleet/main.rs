@@ -96,9 +96,6 @@ const SETUPS: [Setup; 10] = [
     Setup::new("250-cluster", 250, Topology::Cluster),
 ];
 
-/// For each node, this process holds three reserved ports, two pipes and two connections.
-const FILES_PER_NODE: usize = 8;
-
 fn main() -> ExitCode {
     let mut has_passed = false;
     let exit = bench::run("fleet", |options| match measure(options) {
@@ -119,14 +116,11 @@ fn main() -> ExitCode {
 
 fn measure(options: &Options) -> Result<Vec<Fleet>, String> {
     let setups: Vec<Setup> = SETUPS.into_iter().filter(|setup| setup.is_selected(options)).collect();
-    let Some(most_nodes) = setups.iter().map(|setup| setup.nodes).max() else {
+    if setups.is_empty() {
         let names = SETUPS.map(|setup| setup.name).join(", ");
         return Err(format!("unknown part: use 8, 80, 128, 250, {names}"));
-    };
-    let files = most_nodes * FILES_PER_NODE;
-    if open_file_limit().is_some_and(|limit| limit < files) {
-        return Err(format!("too few open files are allowed: run `ulimit -n {files}`"));
     }
+    bench::raise_open_file_limit();
     let server = builds::server().ok_or("could not build the server (see above)")?;
     let run = |setup: Setup| Fleet {
         setup,
@@ -156,11 +150,4 @@ fn try_run(setup: Setup, server: &Path, run_size: RunSize) -> Option<Measurement
     let outcome = result.map_or("FAILED".to_owned(), |measurement| format!("{measurement:.1?}"));
     eprintln!("{}, {seconds} s: {outcome}", setup.name);
     result
-}
-
-/// The soft limit of this process. `None` if there is none, or if the system does not report it.
-fn open_file_limit() -> Option<usize> {
-    let limits = std::fs::read_to_string("/proc/self/limits").ok()?;
-    let values = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
-    values.split_whitespace().next()?.parse().ok()
 }

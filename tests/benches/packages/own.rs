@@ -1,8 +1,8 @@
 //! An application that signs its own tokens with a secret.
 
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use authmesh_test_support::now;
 use authmesh_test_support::redis_server::RedisServer;
 use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
@@ -31,8 +31,4 @@ pub(crate) fn token(user: usize) -> String {
 pub(crate) fn deny(redis: &RedisServer, token_of: usize, user: usize) {
     redis.cli(&["set", &format!("denied:token:{token_of:032x}"), "1"]);
     redis.cli(&["set", &format!("denied:user:user-{user:08}"), &now().to_string()]);
-}
-
-fn now() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }

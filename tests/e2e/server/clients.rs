@@ -12,14 +12,14 @@ use authmesh_test_support::gateway::Gateway;
 use authmesh_test_support::idp::{Idp, Order};
 use authmesh_test_support::manual::block;
 use authmesh_test_support::node_builder::NodeBuilder;
-use authmesh_test_support::process::command;
+use authmesh_test_support::process::{command, run_with_input};
 use authmesh_test_support::repository::root;
 use authmesh_test_support::spellings::forged;
 use authmesh_test_support::upstream::Upstream;
 use authmesh_test_support::{eventually, now, raw, tools};
 use serde_json::{Value, json};
 
-use super::steps::{REFUND, coherent, output_with_input, wait_for_status};
+use super::steps::{REFUND, coherent, wait_for_status};
 
 const CLIENT: &str = "billing";
 
@@ -156,9 +156,7 @@ fn openid_client(project: &Path, endpoints: &Endpoints, action: &str, style: &st
     let mut node = command("node");
     node.args(["client.mjs", action, style, &url, CLIENT]);
     let input = json!({ "secret": secret, "token": token }).to_string();
-    let output = output_with_input(node.current_dir(project), &input);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    serde_json::from_slice(&output.stdout).unwrap()
+    serde_json::from_str(&run_with_input(node.current_dir(project), input)).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -207,9 +205,8 @@ async fn django_introspects_and_knows_the_user() {
     let settings = block("docs/services/introspection.md", "OAUTH2_PROVIDER").text;
     let mut django = command(tools::python());
     django.arg(root().join("tests/e2e/fixtures/django/resource.py"));
-    let output = output_with_input(django.args([&url, &endpoints.secret]).args(tokens), &settings);
-    let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-    assert_eq!(printed, "200 orders of alice\n403 \n403 \n", "{errors}");
+    let printed = run_with_input(django.args([&url, &endpoints.secret]).args(tokens), &settings);
+    assert_eq!(printed, "200 orders of alice\n403 \n403 \n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

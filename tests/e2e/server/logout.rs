@@ -36,9 +36,7 @@ async fn revocations(node: &Authmesh) -> Value {
 }
 
 async fn metric(node: &Authmesh, start: &str) -> u64 {
-    let text = node.get("/metrics").await.expect(200, "the metrics").body.clone();
-    let line = text.lines().find(|line| line.starts_with(start));
-    line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or(0)
+    node.metric(&[start]).await.unwrap_or(0)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,16 +3,11 @@
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
 use authmesh_test_support::client::{http, send};
 use authmesh_test_support::mock_provider::MockProvider;
+use authmesh_test_support::process::memory_kib;
 
 const BODY_BYTES: usize = 2_000_000;
 /// The chart gives a node 512 MiB.
 const MAX_GROWTH_KIB: u64 = 50 << 10;
-
-fn peak_kib(node: &Authmesh) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.id())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.split_whitespace().next().unwrap().parse().unwrap()
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_list_is_rejected_with_little_memory() {
@@ -26,13 +21,13 @@ async fn a_long_list_is_rejected_with_little_memory() {
         ("/v1/clear", r#"{"list":[LIST]}"#, r#"{"":0}"#),
     ] {
         let list = vec![entry; BODY_BYTES / (entry.len() + 1)].join(",");
-        let before = peak_kib(&node);
+        let before = memory_kib(node.id(), "VmHWM");
         let request = http().post(format!("http://{}{path}", node.admin_address()));
         let response = send(request.bearer_auth(ADMIN_TOKEN).body(template.replace("LIST", &list))).await;
 
         response.expect(400, path);
         // The kernel updates its counters lazily, so the peak can seem to fall.
-        let growth = peak_kib(&node).saturating_sub(before);
+        let growth = memory_kib(node.id(), "VmHWM").saturating_sub(before);
         assert!(growth < MAX_GROWTH_KIB, "{path} {template}: {growth} KiB");
     }
 }

@@ -43,13 +43,8 @@ impl Pipe {
 
 /// The number of lines of this kind that a node has dropped.
 async fn dropped(node: &Authmesh, kind: &str) -> u64 {
-    let answer = node.get("/metrics").await;
-    let metrics = &answer.expect(200, "the metrics").body;
-    let line = metrics
-        .lines()
-        .find(|line| line.starts_with("authmesh_lines_dropped_total{") && line.contains(&format!("kind=\"{kind}\"")));
-    let count = line.and_then(|line| line.rsplit(' ').next()?.parse().ok());
-    count.unwrap_or_else(|| panic!("no number of dropped lines in {metrics}"))
+    let label = format!("kind=\"{kind}\"");
+    node.metric(&["authmesh_lines_dropped_total{", &label]).await.unwrap()
 }
 
 async fn sign_out(node: &Authmesh, user: &str) {

@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
@@ -11,7 +10,7 @@ use authmesh_test_support::cluster::Cluster;
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::mock_provider::{AUDIENCE, MockProvider};
 use authmesh_test_support::node_builder::NodeBuilder;
-use authmesh_test_support::process::{Process, command};
+use authmesh_test_support::process::{self, Process, command, try_run};
 use authmesh_test_support::{eventually, tools};
 use serde_json::json;
 use tempfile::TempDir;
@@ -164,7 +163,7 @@ async fn services_follow_a_node_with_a_generated_key_ring() {
     let mut run = command(tools::authmesh_binary());
     run.args(["client-secret", "orders", "--follower", "--config"]);
     let run = run.arg(node.config_file()).env("STATE_DIRECTORY", machine.state.path());
-    let secret = String::from_utf8(run.output().unwrap().stdout).unwrap();
+    let secret = process::run(run);
     let follow = http().get(format!("http://{}/follow?v=1", node.address()));
     let response = follow.basic_auth("orders", Some(secret.trim())).send().await;
     assert_eq!(response.unwrap().status(), 200);
@@ -266,10 +265,6 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
         run.env("AUTHMESH_STATE_DIR", state_dir);
         run
     };
-    let succeeds = |run: &mut Command| {
-        let output = run.output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-    };
 
     let serve = authmesh("my state", "serve --config authmesh.toml");
     let (_node, url) = wait_until_ready(Process::spawn("authmesh", serve)).await;
@@ -281,32 +276,29 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
         "status --config authmesh.toml",
         &format!("client-secret {AUDIENCE}"),
     ] {
-        succeeds(&mut authmesh("my state", arguments));
+        process::run(&mut authmesh("my state", arguments));
     }
     let alice = http().get(format!("{url}/verify")).bearer_auth(idp.token("alice"));
     send(alice.try_clone().unwrap()).await.expect(200, "a valid token");
-    succeeds(&mut authmesh("my state", "revoke --subject alice"));
+    process::run(&mut authmesh("my state", "revoke --subject alice"));
     send(alice).await.expect(401, "a revoked token");
 
     let credential_file = folder.path().join("my state/admin-token");
     let credential = std::fs::read_to_string(&credential_file).unwrap();
     std::fs::write(&credential_file, ADMIN_TOKEN).unwrap();
-    succeeds(authmesh("my state", "status").env("AUTHMESH_ADMIN_TOKEN", credential.trim()));
-    let error = authmesh("my state", "status").output().unwrap().stderr;
-    assert_has(
-        &String::from_utf8_lossy(&error),
-        &["credential in the node's state directory"],
-    );
+    process::run(authmesh("my state", "status").env("AUTHMESH_ADMIN_TOKEN", credential.trim()));
+    let (_, error) = try_run(&mut authmesh("my state", "status"), "");
+    assert_has(&error, &["credential in the node's state directory"]);
     std::fs::write(&credential_file, credential).unwrap();
 
-    let error = authmesh("missing", "health").output().unwrap().stderr;
-    assert_has(&String::from_utf8_lossy(&error), &["Check AUTHMESH_STATE_DIR"]);
-    succeeds(authmesh("missing", "status --state-dir").arg("my state"));
+    let (_, error) = try_run(&mut authmesh("missing", "health"), "");
+    assert_has(&error, &["Check AUTHMESH_STATE_DIR"]);
+    process::run(authmesh("missing", "status --state-dir").arg("my state"));
 
     let other = Authmesh::start(&idp.issuer()).await;
     let tokens = ["bob", "carol"].map(|user| idp.token(user));
-    succeeds(authmesh("my state", "revoke --subject bob --config").arg(other.config_file()));
-    succeeds(authmesh("my state", "revoke --subject carol").env("AUTHMESH_CONFIG", other.config_file()));
+    process::run(authmesh("my state", "revoke --subject bob --config").arg(other.config_file()));
+    process::run(authmesh("my state", "revoke --subject carol").env("AUTHMESH_CONFIG", other.config_file()));
     for token in &tokens {
         other
             .verify_path("/", token)
@@ -316,7 +308,7 @@ async fn a_variable_names_the_state_directory_unless_another_node_is_named() {
         send(verify).await.expect(200, "the node of the variable");
     }
 
-    succeeds(authmesh("missing", "health --url").arg(&url));
+    process::run(authmesh("missing", "health --url").arg(&url));
     let mut status = authmesh("missing", "status --config");
     let output = status.arg(other.config_file()).output().unwrap();
     assert!(output.status.success(), "{output:?}");

@@ -1,14 +1,12 @@
 //! Steps and checks that many tests share.
 
-use std::io::Write as _;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use authmesh_test_support::authmesh::Authmesh;
 use authmesh_test_support::client::{RequestBuilder, send};
-use authmesh_test_support::process::command;
+use authmesh_test_support::process::{command, try_run};
 use authmesh_test_support::{eventually, tools};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
@@ -37,22 +35,12 @@ pub(super) fn run_cli(folder: &Path, expected: i32, arguments: &str) -> String {
     let mut run = command(tools::authmesh_binary());
     run.args(arguments.split_whitespace()).current_dir(folder);
     // `health` waits only 2 s, which a busy machine can exceed. Like a probe, it gets three attempts.
-    let output = (0..3)
-        .map(|_| run.output().unwrap())
-        .find(|output| !String::from_utf8_lossy(&output.stderr).contains("/readyz: operation timed out"))
+    let (code, text) = (0..3)
+        .map(|_| try_run(&mut run, ""))
+        .find(|(_, text)| !text.contains("/readyz: operation timed out"))
         .expect("the node responds to `health`");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    assert_eq!(output.status.code(), Some(expected), "authmesh {arguments}: {text}");
+    assert_eq!(code, expected, "authmesh {arguments}: {text}");
     text
-}
-
-/// Runs a program to its end, with this text on its standard input.
-pub(super) fn output_with_input(run: &mut Command, input: &str) -> Output {
-    run.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = run.spawn().unwrap();
-    // After a usage error, a command does not read its input.
-    let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-    child.wait_with_output().unwrap()
 }
 
 /// Verifies a token, and asserts that it is accepted with this `X-Authmesh-Outcome`.
@@ -85,12 +73,7 @@ pub(super) async fn log_line(node: &mut Authmesh, text: &str) -> String {
 
 /// Runs a command without a node. Returns its exit code and output.
 pub(super) fn authmesh(arguments: &[&str]) -> (i32, String) {
-    let output = command(tools::authmesh_binary()).args(arguments).output().unwrap();
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.code().unwrap(),
-        String::from_utf8_lossy(&printed).into_owned(),
-    )
+    try_run(command(tools::authmesh_binary()).args(arguments), "")
 }
 
 /// Waits until the node returns `status` for `path`. It must not return `never` before.

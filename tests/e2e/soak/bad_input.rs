@@ -168,12 +168,8 @@ async fn invalid_messages_are_counted_and_ignored() {
         log.contains("rejected gossip that was replayed or did not come from a member"),
         "the log must contain a warning"
     );
-    let metrics = setup.fleet.node(0).get("/metrics").await;
     for result in ["limited", "replayed", "unopened"] {
-        let row = metrics.body.lines().find(|line| {
-            line.starts_with("authmesh_gossip_datagrams_total") && line.contains(&format!("\"{result}\""))
-        });
-        let value = row.and_then(|row| row.rsplit(' ').next()?.parse::<f64>().ok());
-        assert!(value.is_some_and(|value| value > 0.0), "{result}: {row:?}");
+        let series = ["authmesh_gossip_datagrams_total", &format!("\"{result}\"")];
+        assert!(setup.fleet.node(0).metric(&series).await > Some(0), "{result}");
     }
 }

@@ -1,8 +1,11 @@
 """An issuer whose tokens have the claims of a user. A pod serves its discovery document and its JWKS."""
 
-import base64
 import json
 import time
+
+import jwt
+from cryptography.hazmat.primitives.asymmetric import rsa
+from jwt.algorithms import RSAAlgorithm
 
 from harness import manifests
 from harness.release import AUDIENCE, Release
@@ -12,20 +15,16 @@ SERVE = f"""cd /www && mkdir .well-known && printenv DISCOVERY > .well-known/ope
 printenv JWKS > jwks.json && exec python3 -m http.server {PORT}"""
 
 
-def encode(data: bytes) -> str:
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
 class Issuer:
     def __init__(self, release: Release) -> None:
         """Starts the issuer, and makes it the only one in the release's values."""
-        self._namespace = namespace = release.namespace
+        namespace = release.namespace
         self.url = f"http://login.{namespace.name}.svc:{PORT}"
-        namespace.run("openssl", "genrsa", "-out", "issuer.pem", "2048")
-        modulus = self._openssl("rsa", "-in", "issuer.pem", "-noout", "-modulus")
+        self._key = rsa.generate_private_key(public_exponent=65537, key_size=2048)
+        jwk = RSAAlgorithm.to_jwk(self._key.public_key(), as_dict=True)
         documents = {
             "DISCOVERY": json.dumps({"issuer": self.url, "jwks_uri": f"{self.url}/jwks.json"}),
-            "JWKS": json.dumps({"keys": [{"kty": "RSA", "alg": "RS256", "kid": "k1", "n": modulus, "e": "AQAB"}]}),
+            "JWKS": json.dumps({"keys": [jwk | {"alg": "RS256", "kid": "k1"}]}),
         }
         spec = manifests.pod_spec(f"{release.image_repository}-python", ["sh", "-c", SERVE], documents)
         spec["volumes"] = [{"name": "www", "emptyDir": {}}]
@@ -42,11 +41,4 @@ class Issuer:
     def token(self, user: str) -> str:
         now = int(time.time())
         claims = {"iss": self.url, "aud": AUDIENCE, "iat": now, "exp": now + 3600}
-        parts = [{"alg": "RS256", "kid": "k1"}, claims | {"sub": user, "email": f"{user}@example.com"}]
-        message = ".".join(encode(json.dumps(part).encode()) for part in parts)
-        signature = self._openssl("dgst", "-sha256", "-hex", "-sign", "issuer.pem", stdin=message)
-        return f"{message}.{signature}"
-
-    def _openssl(self, *arguments: str, stdin: str = "") -> str:
-        """Runs a command that prints `NAME=HEX`, and returns the value in base64url."""
-        return encode(bytes.fromhex(self._namespace.run("openssl", *arguments, stdin=stdin).split("=")[1]))
+        return jwt.encode(claims | {"sub": user, "email": f"{user}@example.com"}, self._key, "RS256", {"kid": "k1"})

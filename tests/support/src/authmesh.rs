@@ -321,6 +321,14 @@ impl Authmesh {
         send(self.http.get(self.url(path))).await
     }
 
+    /// The value of the first series of `/metrics` whose line contains all these parts.
+    pub async fn metric(&self, parts: &[&str]) -> Option<u64> {
+        let answer = self.get("/metrics").await;
+        let mut lines = answer.expect(200, "the metrics").body.lines();
+        let line = lines.find(|line| !line.starts_with('#') && parts.iter().all(|part| line.contains(part)))?;
+        Some(line.rsplit(' ').next()?.parse().expect("a whole number"))
+    }
+
     /// Calls the admin API with the correct credential.
     pub async fn admin(&self, method: Method, path: &str, body: Option<&Value>) -> Answer {
         self.admin_as(Some(ADMIN_TOKEN), method, path, body).await

@@ -88,7 +88,6 @@ impl Namespaces {
         static ATTEMPTS: AtomicU32 = AtomicU32::new(0);
         let owner = std::process::id();
         let start = process_start_time(owner).ok_or("/proc does not show this process")?;
-        let routes = ip(&["-4", "route", "show"])?;
         let mut last_error = "all networks from 10.200.0.0 to 10.249.255.0 are in use".to_owned();
         for _ in 0..MAX_CLAIM_ATTEMPTS {
             let number = owner
@@ -100,7 +99,8 @@ impl Namespaces {
             ];
             let [high, low] = network;
             let host = Ipv4Addr::new(10, high, low, HOST_OCTET);
-            if routes.lines().any(|route| route_covers(route, host)) {
+            let routes = ip(&["-4", "route", "show", "match", &host.to_string()])?;
+            if routes.lines().any(|route| !route.contains("default")) {
                 continue;
             }
             let namespaces = Self {
@@ -270,11 +270,7 @@ fn check_support() -> Result<(), String> {
     if !cfg!(target_os = "linux") {
         return Err("network namespaces require Linux".to_owned());
     }
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let effective = status
-        .lines()
-        .find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().nth(1));
-    if effective != Some("0") {
+    if !rustix::process::geteuid().is_root() {
         return Err("only root can create network namespaces".to_owned());
     }
     for program in ["ip", "iptables"] {
@@ -316,20 +312,6 @@ pub fn process_start_time(id: u32) -> Option<String> {
     // `starttime` is field 22, and the state is field 3.
     let fields = process::stat_fields(format!("/proc/{id}/stat"))?;
     fields.split_whitespace().nth(19).map(ToOwned::to_owned)
-}
-
-/// Whether a line of `ip route` is a route to this address, except for the default route.
-pub fn route_covers(route: &str, address: Ipv4Addr) -> bool {
-    // Routes can start with words such as `unreachable`. The default route has no prefix, only a gateway.
-    let mut words = route.split_whitespace().take_while(|word| *word != "default");
-    let Some(prefix) = words.find(|word| word.starts_with(|first: char| first.is_ascii_digit())) else {
-        return false;
-    };
-    let (network, length) = prefix.split_once('/').unwrap_or((prefix, "32"));
-    match (network.parse::<Ipv4Addr>(), length.parse::<u32>()) {
-        (Ok(network), Ok(length @ 1..=32)) => (network.to_bits() ^ address.to_bits()) >> (32 - length) == 0,
-        _ => false,
-    }
 }
 
 /// Counts the packets of all rules for a source in the output of iptables.

@@ -1,11 +1,10 @@
 //! Runs a PostgreSQL server, which tests can suspend, kill and restart.
 
 use std::fs::Permissions;
-use std::io::Write as _;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tempfile::TempDir;
 
 use crate::certificates::CertifiedKey;
 use crate::ports::Port;
-use crate::process::{NotReady, Process, command, run, started};
+use crate::process::{NotReady, Process, command, run, run_with_input, started};
 use crate::tools;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -144,19 +143,13 @@ pub(crate) fn unprivileged(program: PathBuf) -> Command {
 }
 
 fn is_root() -> bool {
-    run_id(&["-u"]) == 0
-}
-
-fn run_id(arguments: &[&str]) -> u32 {
-    let text = run(Command::new("id").args(arguments));
-    text.trim().parse().expect("`id` prints a number")
+    rustix::process::geteuid().is_root()
 }
 
 /// Lets [`unprivileged`] programs use a folder.
 pub(crate) fn chown_to_nobody(folder: &Path) {
     if is_root() {
-        let owner = (run_id(&["-u", "nobody"]), run_id(&["-g", "nobody"]));
-        std::os::unix::fs::chown(folder, Some(owner.0), Some(owner.1)).expect("root can give a folder away");
+        run(Command::new("chown").arg("nobody:").arg(folder));
     }
 }
 
@@ -174,12 +167,7 @@ fn initialize(programs: &Path, folder: &Path) {
     });
     chown_to_nobody(folder);
     // As root, `tar` restores the owner.
-    let mut tar = Command::new("tar");
-    let tar = tar.args(["-xpf", "-"]).current_dir(folder).stdin(Stdio::piped());
-    let mut tar = tar.spawn().expect("`tar` starts");
-    let written = tar.stdin.take().expect("stdin is piped").write_all(archive);
-    let status = tar.wait().expect("`tar` can be waited for");
-    assert!(status.success(), "tar: {status}, {written:?}");
+    run_with_input(Command::new("tar").args(["-xpf", "-"]).current_dir(folder), archive);
 }
 
 fn run_initdb(programs: &Path, folder: &Path) {

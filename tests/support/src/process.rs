@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
 use std::sync::{Arc, LazyLock};
 use std::thread::JoinHandle;
@@ -94,6 +94,36 @@ pub fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
 #[track_caller]
 pub fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    expect_success(command, &output)
+}
+
+/// Like [`run`], with this on the standard input.
+#[track_caller]
+pub fn run_with_input(command: &mut Command, input: impl AsRef<[u8]>) -> String {
+    let output = output_with_input(command, input.as_ref());
+    expect_success(command, &output)
+}
+
+/// Runs a command that may fail. Returns its exit code, and its standard output followed by its standard error.
+#[track_caller]
+pub fn try_run(command: &mut Command, input: &str) -> (i32, String) {
+    let Output { status, stdout, stderr } = output_with_input(command, input.as_bytes());
+    let text = String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned();
+    (status.code().expect("the command exits normally"), text)
+}
+
+#[track_caller]
+fn output_with_input(command: &mut Command, input: &[u8]) -> Output {
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let child = command.stderr(Stdio::piped()).spawn();
+    let mut child = child.unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    // After a usage error, a command does not read its input.
+    let _ = child.stdin.take().expect("stdin is piped").write_all(input);
+    child.wait_with_output().expect("the command can be waited for")
+}
+
+#[track_caller]
+fn expect_success(command: &Command, output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(
         output.status.success(),
@@ -160,12 +190,7 @@ impl Process {
 
     /// Returns the resident memory in KiB.
     pub fn resident_kib(&self) -> u64 {
-        let path = format!("/proc/{}/status", self.id());
-        let status = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse().ok())
-            .unwrap_or_else(|| panic!("{} has ended: {path} shows no VmRSS", self.name))
+        memory_kib(self.id(), "VmRSS")
     }
 
     /// Waits until the process accepts connections on `address`.
@@ -349,6 +374,17 @@ pub async fn started<T>(start: impl AsyncFn() -> Result<T, NotReady>) -> T {
         }
     }
     start().await.unwrap_or_else(|problem| panic!("{problem}"))
+}
+
+/// Returns a size in `/proc/ID/status`, such as `VmRSS` for the resident memory, or `VmHWM` for its peak.
+pub fn memory_kib(id: u32, field: &str) -> u64 {
+    let path = format!("/proc/{id}/status");
+    let status = std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let mut words = status
+        .split_whitespace()
+        .skip_while(|word| *word != format!("{field}:"));
+    let size = words.nth(1).and_then(|size| size.parse().ok());
+    size.unwrap_or_else(|| panic!("the process has ended: {path} shows no {field}"))
 }
 
 /// Returns the fields of a `stat` file in `/proc`, starting with the state (proc(5)). Skips the program's name, which

@@ -7,12 +7,13 @@ use std::time::Duration;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::client::Answer;
+use crate::client::{Answer, UpstreamRequest};
 
 /// Maximum length of a response, which is enough for all errors of authmesh and nginx.
 const MAX_RESPONSE_BYTES: u64 = 1024 * 1024;
 /// Maximum length of a request head, which is enough for nginx.
 const MAX_HEAD_BYTES: u64 = 256 * 1024;
+const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 
 /// Creates a GET of `target` with these header lines, which have no line breaks. Adds `Connection: close`.
 pub fn get(target: &str, headers: &[&[u8]]) -> Vec<u8> {
@@ -25,8 +26,8 @@ pub fn get(target: &str, headers: &[&[u8]]) -> Vec<u8> {
     request
 }
 
-/// Reads the head of a request. Returns `None` if the client disconnects before its end.
-pub(crate) async fn read_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
+/// Reads the head of a message. Returns `None` if the peer disconnects before its end.
+async fn read_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<String> {
     let mut head = Vec::new();
     let mut limited = stream.take(MAX_HEAD_BYTES);
     while !head.ends_with(b"\r\n\r\n") {
@@ -35,6 +36,30 @@ pub(crate) async fn read_head(stream: &mut (impl AsyncBufRead + Unpin)) -> Optio
         }
     }
     Some(String::from_utf8_lossy(&head).into_owned())
+}
+
+/// Reads a request and its body. Returns `None` if the client disconnects first.
+pub(crate) async fn read_request(stream: &mut (impl AsyncBufRead + Unpin)) -> Option<(UpstreamRequest, Vec<u8>)> {
+    let head = read_head(stream).await?;
+    let mut words = head.split(' ').map(str::to_owned);
+    let mut request = UpstreamRequest {
+        method: words.next()?,
+        target: words.next()?,
+        headers: parse_headers(&head),
+        body_bytes: 0,
+    };
+    let length = request.all("content-length").first().unwrap_or(&"0").parse().ok();
+    request.body_bytes = length.filter(|length| *length <= MAX_BODY_BYTES)?;
+    let mut body = vec![0; request.body_bytes];
+    stream.read_exact(&mut body).await.ok()?;
+    Some((request, body))
+}
+
+fn parse_headers(head: &str) -> Vec<(String, String)> {
+    let fields = head.lines().skip(1).filter_map(|line| line.split_once(':'));
+    fields
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
+        .collect()
 }
 
 /// Sends `request` and reads until the server closes the connection. Returns `None` if there was no response.
@@ -75,20 +100,14 @@ pub fn parse(response: &[u8]) -> Answer {
     let (head, body) = text
         .split_once("\r\n\r\n")
         .unwrap_or_else(|| panic!("not a complete HTTP response: {text:?}"));
-    let mut lines = head.split("\r\n");
-    let status = lines
-        .next()
-        .and_then(|line| line.strip_prefix("HTTP/1."))
+    let status = head
+        .strip_prefix("HTTP/1.")
         .and_then(|line| line.split(' ').nth(1))
         .and_then(|status| status.parse().ok())
         .unwrap_or_else(|| panic!("not an HTTP response: {text:?}"));
-    let headers = lines
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-        .collect();
     Answer {
         status,
-        headers,
+        headers: parse_headers(head),
         body: body.to_owned(),
     }
 }

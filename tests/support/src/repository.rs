@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use walkdir::{DirEntry, WalkDir};
+
 /// Returns the root of the repository.
 pub fn root() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
@@ -16,23 +18,11 @@ pub fn read(path: &str) -> String {
 
 /// Returns all files below a folder, sorted.
 pub fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
-            let path = entry.expect("an entry of a folder").path();
-            if path.is_dir() {
-                if path
-                    .file_name()
-                    .is_some_and(|name| name != "__pycache__" && name != "target")
-                {
-                    folders.push(path);
-                }
-            } else {
-                found.push(path);
-            }
-        }
-    }
-    found.sort();
-    found
+    let is_source = |entry: &DirEntry| entry.file_name() != "__pycache__" && entry.file_name() != "target";
+    let entries = WalkDir::new(folder)
+        .sort_by_file_name()
+        .into_iter()
+        .filter_entry(is_source);
+    let paths = entries.map(|entry| entry.unwrap_or_else(|error| panic!("{error}")).into_path());
+    paths.filter(|path| !path.is_dir()).collect()
 }

@@ -31,9 +31,7 @@ pub fn require_linux(feature: &str) {
 
 /// Fails the test if `program` is not installed.
 pub fn require(program: &str) {
-    let found = std::env::var_os("PATH")
-        .is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(program).is_file()));
-    if !found {
+    if which::which(program).is_err() {
         missing(&format!(
             "`{program}` is not installed (on Debian, `cargo xtask test` or `cargo xtask integration` installs it)"
         ));
@@ -42,9 +40,8 @@ pub fn require(program: &str) {
 
 /// Finds a program on `PATH`, or in the `sbin` folders, which some users do not have on theirs.
 pub(crate) fn system_program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into(), "/sbin".into()]);
-    folders.map(|folder| folder.join(name)).find(|path| path.is_file())
+    let in_sbin = |_| which::which_in(name, Some("/usr/sbin:/sbin"), "/");
+    which::which(name).or_else(in_sbin).ok()
 }
 
 /// Returns the build directory of the running test, which is `target` by default.
@@ -201,6 +198,12 @@ pub fn debian() -> PathBuf {
     ROOT.get_or_init(install_debian).clone()
 }
 
+fn run_installer(command: &mut Command, requirements: &str) {
+    if let (1.., output) = process::try_run(command, "") {
+        missing(&format!("{command:?} failed, which requires {requirements}:\n{output}"));
+    }
+}
+
 fn install_debian() -> PathBuf {
     require("debootstrap");
     install(
@@ -208,15 +211,9 @@ fn install_debian() -> PathBuf {
         &[DEBIAN_RELEASE, DEBIAN_PACKAGES].concat(),
         "usr/bin/dpkg",
         |staging_dir| {
-            let output = Command::new("debootstrap")
-                .args(["--variant=minbase", DEBIAN_PACKAGES, DEBIAN_RELEASE])
-                .arg(staging_dir)
-                .output()
-                .expect("debootstrap runs");
-            if !output.status.success() {
-                eprintln!("{}", String::from_utf8_lossy(&output.stdout));
-                missing("debootstrap failed, which requires root and access to Debian's packages");
-            }
+            let mut debootstrap = Command::new("debootstrap");
+            debootstrap.args(["--variant=minbase", DEBIAN_PACKAGES, DEBIAN_RELEASE]);
+            run_installer(debootstrap.arg(staging_dir), "root and access to Debian's packages");
         },
     )
     .ancestors()
@@ -230,23 +227,11 @@ fn install_python() -> PathBuf {
     install("python", PYTHON_REQUIREMENTS, "bin/python", |staging_dir| {
         std::fs::write(staging_dir.join("requirements.txt"), PYTHON_REQUIREMENTS).expect("requirements.txt");
         let run = |program: &Path, arguments: &[&str]| {
-            let output = Command::new(program)
-                .args(arguments)
-                .current_dir(staging_dir)
-                .output()
-                .expect("python runs");
-            if !output.status.success() {
-                eprintln!(
-                    "{}{}",
-                    String::from_utf8_lossy(&output.stdout),
-                    String::from_utf8_lossy(&output.stderr)
-                );
-                missing(&format!(
-                    "`{} {}` failed, which requires python3-venv and access to a package registry",
-                    program.display(),
-                    arguments.join(" ")
-                ));
-            }
+            let requirements = "python3-venv and access to a package registry";
+            run_installer(
+                Command::new(program).args(arguments).current_dir(staging_dir),
+                requirements,
+            );
         };
         run(Path::new("python3"), &["-m", "venv", "."]);
         copy_libraries_of_package_tests(&staging_dir.join("bin/python"));

@@ -12,9 +12,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::client::UpstreamRequest;
-use crate::raw::read_head;
+use crate::raw::read_request;
 
-const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 /// In a burst, a proxy opens a connection for each request.
 const LISTEN_BACKLOG: u32 = 4096;
 /// At this path, the service sets its own CORS headers, which allow every origin.
@@ -79,7 +78,7 @@ impl Drop for Upstream {
 async fn serve(connection: TcpStream) -> Option<()> {
     let mut connection = BufReader::new(connection);
     loop {
-        let request = read_request(&mut connection).await?;
+        let (request, _) = read_request(&mut connection).await?;
         if let [protocol] = request.all("upgrade")[..] {
             return match request.all("sec-websocket-key")[..] {
                 [key] => greet(connection, &request, key).await,
@@ -137,28 +136,4 @@ async fn greet(mut connection: BufReader<TcpStream>, request: &UpstreamRequest, 
         connection.write_all(&frame).await.ok()?;
     }
     Some(())
-}
-
-async fn read_request(connection: &mut BufReader<TcpStream>) -> Option<UpstreamRequest> {
-    let head = read_head(connection).await?;
-    let mut lines = head.trim_end().split("\r\n");
-    let mut request_line = lines.next()?.split(' ');
-    let method = request_line.next()?.to_owned();
-    let target = request_line.next()?.to_owned();
-    let headers: Vec<(String, String)> = lines
-        .filter_map(|line| line.split_once(':'))
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.trim().to_owned()))
-        .collect();
-    let length = headers.iter().find(|(name, _)| name == "content-length");
-    let body_bytes = length.map_or(Some(0), |(_, value)| value.parse().ok())?;
-    if body_bytes > MAX_BODY_BYTES {
-        return None;
-    }
-    connection.read_exact(&mut vec![0; body_bytes]).await.ok()?;
-    Some(UpstreamRequest {
-        method,
-        target,
-        headers,
-        body_bytes,
-    })
 }

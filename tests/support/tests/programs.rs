@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_test_support::client::{http, send};
 use authmesh_test_support::gateway::{Gateway, Kind};
+use authmesh_test_support::mock_provider::{MockProvider, Reply};
 use authmesh_test_support::ports::Port;
 use authmesh_test_support::process::{LOG_LINES, Process, command, started};
 use authmesh_test_support::raw;
@@ -167,9 +168,9 @@ async fn reserved_ports_are_free_for_their_server() {
 /// Tests the snippet of the documentation with a mock of authmesh that returns all kinds of responses.
 #[tokio::test(flavor = "multi_thread")]
 async fn nginx_snippet_forwards_all_responses() {
-    let authmesh = MockAuthmesh::start(None);
+    let authmesh = mock_authmesh(None).await;
     let upstream = Upstream::start().await;
-    let nginx = Gateway::start(Kind::Nginx, authmesh.address, upstream.address()).await;
+    let nginx = Gateway::start(Kind::Nginx, authmesh.address(), upstream.address()).await;
     let send_with = async |answer: &'static str| send(http().get(nginx.url("/x?y=1")).bearer_auth(answer)).await;
 
     let seen = send_with("allow").await.seen_upstream();
@@ -235,7 +236,7 @@ async fn nginx_snippet_forwards_all_responses() {
     let seen = answer.seen_upstream();
     assert_eq!(seen.all("accept"), ["text/html"]);
     assert_eq!(
-        authmesh.last_request(),
+        last_headers(&authmesh),
         [
             "authorization: Bearer allow",
             "cookie: a=1; b=2",
@@ -271,7 +272,7 @@ async fn nginx_snippet_forwards_all_responses() {
     let seen = raw::exchange(nginx.address(), &request, TIMEOUT).await.unwrap();
     let method = "x-http-method-override";
     let of_service = seen.seen_upstream().all(method).join(", ");
-    let of_authmesh = authmesh.last_request();
+    let of_authmesh = last_headers(&authmesh);
     assert!(
         of_authmesh.contains(&format!("{method}: {of_service}")),
         "{of_service}: {of_authmesh:?}"
@@ -281,9 +282,9 @@ async fn nginx_snippet_forwards_all_responses() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Go: cargo xtask providers go"]
 async fn go_middleware_describes_the_request_and_forwards_all_responses() {
-    let authmesh = MockAuthmesh::start(None);
+    let authmesh = mock_authmesh(None).await;
     let upstream = Upstream::start().await;
-    let service = Gateway::start(Kind::Go, authmesh.address, upstream.address()).await;
+    let service = Gateway::start(Kind::Go, authmesh.address(), upstream.address()).await;
     for (token, status, retry_after) in [
         ("unauthorized", 401, ""),
         ("forbidden", 403, ""),
@@ -318,7 +319,7 @@ async fn go_middleware_describes_the_request_and_forwards_all_responses() {
     for target in ["/real?a=1", "http://127.0.0.1/real?a=1"] {
         let answer = raw::exchange(service.address(), &raw::get(target, &lines), TIMEOUT).await;
         let of_service = answer.unwrap().seen_upstream();
-        let of_authmesh = authmesh.last_request();
+        let of_authmesh = last_headers(&authmesh);
         let description = [
             "x-forwarded-host: 127.0.0.1",
             "x-forwarded-method: GET",
@@ -339,9 +340,9 @@ async fn go_middleware_describes_the_request_and_forwards_all_responses() {
 async fn nginx_fails_over_to_the_other_node() {
     let upstream = Upstream::start().await;
     let down = Port::reserve();
-    let good = MockAuthmesh::start(None);
-    let undecided = MockAuthmesh::start(Some("503 Service Unavailable\r\nRetry-After: 9"));
-    for first in [down.address(), undecided.address] {
+    let good = mock_authmesh(None).await;
+    let undecided = mock_authmesh(Some("503 Service Unavailable\r\nRetry-After: 9")).await;
+    for first in [down.address(), undecided.address()] {
         for (token, status) in [
             ("allow", 200),
             ("unauthorized", 401),
@@ -350,7 +351,7 @@ async fn nginx_fails_over_to_the_other_node() {
             ("unavailable", 503),
         ] {
             // nginx leaves a node out after its first failure, so each case needs a new one.
-            let nginx = Gateway::nginx([first, good.address], upstream.address(), "").await;
+            let nginx = Gateway::nginx([first, good.address()], upstream.address(), "").await;
             for _ in 0..3 {
                 let answer = send(http().get(nginx.url("/orders")).bearer_auth(token)).await;
                 answer.expect(status, token);
@@ -360,57 +361,29 @@ async fn nginx_fails_over_to_the_other_node() {
     }
 }
 
-/// A mock of authmesh. The bearer token selects the response. Records the headers of the last request.
-struct MockAuthmesh {
-    address: std::net::SocketAddr,
-    requests: std::sync::Arc<std::sync::Mutex<Vec<String>>>,
+/// A mock of authmesh. The bearer token selects the response, unless `always` replaces it.
+async fn mock_authmesh(always: Option<&'static str>) -> MockProvider {
+    MockProvider::scripted(move |request| {
+        let answer = match request.header("authorization").unwrap_or_default() {
+            _ if always.is_some() => always.unwrap_or_default(),
+            "Bearer allow" => "200 OK\r\nX-Auth-Subject: alice\r\nX-Auth-Email: \r\nX-Asked-About: all",
+            "Bearer unauthorized" => "401 Unauthorized\r\nWWW-Authenticate: Bearer error=\"invalid_token\"",
+            "Bearer forbidden" => "403 Forbidden\r\nWWW-Authenticate: Bearer error=\"insufficient_scope\"",
+            "Bearer unavailable" => "503 Service Unavailable\r\nRetry-After: 7",
+            "Bearer malformed" => "400 Bad Request",
+            _ => return Reply::ThenClose(String::new()),
+        };
+        Reply::ThenClose(format!(
+            "HTTP/1.1 {answer}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+        ))
+    })
+    .await
 }
 
-impl MockAuthmesh {
-    /// `always` replaces the response that the token selects.
-    fn start(always: Option<&'static str>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let requests = std::sync::Arc::<std::sync::Mutex<Vec<String>>>::default();
-        let record = requests.clone();
-        // The thread ends with the process.
-        std::thread::spawn(move || {
-            for connection in listener.incoming() {
-                let mut connection = connection.unwrap();
-                let lines = BufReader::new(connection.try_clone().unwrap()).lines();
-                let head: Vec<String> = lines
-                    .map_while(Result::ok)
-                    .take_while(|line| !line.is_empty())
-                    .collect();
-                let headers: Vec<(String, &str)> = head
-                    .iter()
-                    .filter_map(|line| line.split_once(": "))
-                    .map(|(name, value)| (name.to_ascii_lowercase(), value))
-                    .collect();
-                let mut lines: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
-                lines.sort();
-                *record.lock().unwrap() = lines;
-                let authorization = headers
-                    .iter()
-                    .find_map(|(name, value)| (name == "authorization").then_some(*value));
-                let token = authorization.and_then(|value| value.strip_prefix("Bearer "));
-                let answer = match token.unwrap_or_default() {
-                    _ if always.is_some() => always.unwrap_or_default(),
-                    "allow" => "200 OK\r\nX-Auth-Subject: alice\r\nX-Auth-Email: \r\nX-Asked-About: all",
-                    "unauthorized" => "401 Unauthorized\r\nWWW-Authenticate: Bearer error=\"invalid_token\"",
-                    "forbidden" => "403 Forbidden\r\nWWW-Authenticate: Bearer error=\"insufficient_scope\"",
-                    "unavailable" => "503 Service Unavailable\r\nRetry-After: 7",
-                    "malformed" => "400 Bad Request",
-                    _ => continue,
-                };
-                let answer = format!("HTTP/1.1 {answer}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
-                std::io::Write::write_all(&mut connection, answer.as_bytes()).unwrap();
-            }
-        });
-        Self { address, requests }
-    }
-
-    fn last_request(&self) -> Vec<String> {
-        self.requests.lock().unwrap().clone()
-    }
+/// The sorted header lines of the last request.
+fn last_headers(authmesh: &MockProvider) -> Vec<String> {
+    let headers = authmesh.requests().pop().unwrap().headers;
+    let mut lines: Vec<String> = headers.iter().map(|(name, value)| format!("{name}: {value}")).collect();
+    lines.sort();
+    lines
 }

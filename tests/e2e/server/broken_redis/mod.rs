@@ -287,12 +287,7 @@ async fn rejected_commits_are_reported_until_redis_accepts_them() {
     let (mut a, b) = tokio::join!(nodes.start_node("a"), nodes.start_node("b"));
     let alice = cluster.idp.token("alice");
     coherent(&[&a, &b], &alice).await;
-    let failing_seconds = async |node: &Authmesh| -> u64 {
-        let metrics = node.get("/metrics").await.body;
-        let mut lines = metrics.lines();
-        let line = lines.find(|line| line.starts_with("authmesh_commit_failing_seconds{"));
-        line.unwrap().rsplit(' ').next().unwrap().parse().unwrap()
-    };
+    let failing_seconds = async |node: &Authmesh| node.metric(&["authmesh_commit_failing_seconds{"]).await.unwrap();
 
     redis.server.cli(&["ACL", "SETUSER", "authmesh", "-xadd"]);
     let receipt = revoke_subject(&a, "alice").await;

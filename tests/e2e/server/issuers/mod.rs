@@ -7,10 +7,10 @@ mod shapes;
 
 use authmesh_test_support::authmesh::{ADMIN_TOKEN, Authmesh};
 use authmesh_test_support::mock_provider::MockProvider;
-use authmesh_test_support::process::command;
+use authmesh_test_support::process::{command, try_run};
 use authmesh_test_support::tools;
 
-use super::steps::{assert_has, log_line, output_with_input};
+use super::steps::{assert_has, log_line};
 
 const KEYCLOAK: &str = "https://sso.example.com/realms/acme";
 /// Settings of an issuer that uses introspection. [`start`] supplies the secret.
@@ -51,9 +51,7 @@ fn run(node: &Authmesh, arguments: &[&str], stdin: &str) -> (i32, String) {
     run.args(arguments).arg("--config").arg(&config);
     run.current_dir(config.parent().unwrap());
     run.env("AUTHMESH_ADMIN_TOKEN", ADMIN_TOKEN);
-    let output = tokio::task::block_in_place(|| output_with_input(&mut run, stdin));
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-    (output.status.code().unwrap(), text)
+    tokio::task::block_in_place(|| try_run(&mut run, stdin))
 }
 
 pub(super) fn explain(node: &Authmesh, options: &[&str], token: &str) -> (i32, String) {

@@ -29,12 +29,12 @@ const REASON: &str = "a reason that only decryption shows";
 
 fn token(secret: &str, user: u32) -> String {
     let claims = json!({"token_type": "access", "user_id": user, "iat": now(), "exp": now() + 600});
-    jsonwebtoken::encode(
-        &Header::default(),
-        &claims,
-        &EncodingKey::from_secret(secret.as_bytes()).unwrap(),
-    )
-    .unwrap()
+    sign_claims(secret, &claims)
+}
+
+fn sign_claims(secret: &str, claims: &serde_json::Value) -> String {
+    let key = EncodingKey::from_secret(secret.as_bytes()).unwrap();
+    jsonwebtoken::encode(&Header::default(), claims, &key).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

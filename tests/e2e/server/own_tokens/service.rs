@@ -12,7 +12,6 @@ use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use jsonwebtoken::{EncodingKey, Header};
 use serde_json::json;
 use tokio::net::TcpListener;
 
@@ -20,12 +19,7 @@ use super::SECRETS;
 
 fn sign(kind: &str, user: &str, device: &str) -> String {
     let claims = json!({"token_type": kind, "user_id": user, "sid": device, "iat": now(), "exp": now() + 600});
-    jsonwebtoken::encode(
-        &Header::default(),
-        &claims,
-        &EncodingKey::from_secret(SECRETS[0].as_bytes()).unwrap(),
-    )
-    .unwrap()
+    super::sign_claims(SECRETS[0], &claims)
 }
 
 fn adopt(builder: Builder, secret_file: &Path) -> Builder {

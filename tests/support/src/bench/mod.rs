@@ -14,6 +14,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
+use clap::Parser;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use serde::Serialize;
 use serde_json::json;
@@ -25,40 +26,26 @@ use crate::authmesh::Authmesh;
 const MAX_BATCH: usize = 1_000;
 
 /// The arguments of a benchmark.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Parser)]
 pub struct Options {
     /// File for the figures, in addition to standard output.
+    #[arg(long)]
     pub json: Option<PathBuf>,
     /// Whether the run is short, with rough figures and without goals.
+    #[arg(long)]
     pub quick: bool,
     /// The only part to measure. Default: all.
+    #[arg(long)]
     pub part: Option<String>,
+    // cargo passes this to every benchmark.
+    #[arg(long = "bench", hide = true)]
+    _bench: bool,
 }
 
 impl Options {
     /// Whether to measure a part.
     pub fn wants(&self, part: &str) -> bool {
         self.part.as_deref().is_none_or(|wanted| wanted == part)
-    }
-
-    /// Parses the command line, without the program's name.
-    ///
-    /// # Errors
-    /// Names an argument that is unknown or lacks its value.
-    pub fn parse(arguments: impl IntoIterator<Item = std::ffi::OsString>) -> Result<Self, String> {
-        let mut options = Self::default();
-        let mut arguments = arguments.into_iter();
-        while let Some(argument) = arguments.next() {
-            match argument.to_str() {
-                Some("--quick") => options.quick = true,
-                Some("--json") => options.json = Some(arguments.next().ok_or("--json needs a file")?.into()),
-                Some("--part") => options.part = arguments.next().and_then(|part| part.into_string().ok()),
-                // cargo passes this to every benchmark.
-                Some("--bench") => {}
-                _ => return Err(format!("unknown argument {}", argument.to_string_lossy())),
-            }
-        }
-        Ok(options)
     }
 }
 
@@ -190,13 +177,7 @@ struct Report {
 
 /// Runs a benchmark: parses the arguments, measures, and prints the figures or writes them to a file.
 pub fn run(name: &str, measure: impl FnOnce(&Options) -> Vec<Figure>) -> ExitCode {
-    let options = match Options::parse(std::env::args_os().skip(1)) {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("{name}: {error}. Usage: {name} [--json FILE] [--quick] [--part NAME]");
-            return ExitCode::from(2);
-        }
-    };
+    let options = Options::parse();
     let mut figures = measure(&options);
     for figure in &mut figures {
         if options.quick {

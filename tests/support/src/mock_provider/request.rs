@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::time::Instant;
 
-use tokio::io::{AsyncBufRead, AsyncReadExt as _};
+use tokio::io::AsyncBufRead;
 
-use crate::raw::read_head;
+use crate::raw::read_request;
 
 /// An endpoint of the mock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,8 @@ pub struct Request {
     pub is_on_used_connection: bool,
     /// Status of the response, or 0 until the mock responds.
     pub status: u16,
-    head: String,
+    /// All headers in order, with lower-case names.
+    pub headers: Vec<(String, String)>,
 }
 
 impl Request {
@@ -49,22 +50,17 @@ impl Request {
         client_ip: IpAddr,
         is_on_used_connection: bool,
     ) -> Option<Self> {
-        let head = read_head(stream).await?;
-        let word = |n| head.split(' ').nth(n).map(str::to_owned);
-        let mut request = Self {
+        let (request, body) = read_request(stream).await?;
+        Some(Self {
             at: Instant::now(),
             client_ip,
-            method: word(0)?,
-            path: word(1)?,
-            body: String::new(),
+            method: request.method,
+            path: request.target,
+            body: String::from_utf8_lossy(&body).into_owned(),
             is_on_used_connection,
             status: 0,
-            head,
-        };
-        let mut body = vec![0; request.header("content-length").unwrap_or("0").parse().ok()?];
-        stream.read_exact(&mut body).await.ok()?;
-        request.body = String::from_utf8_lossy(&body).into_owned();
-        Some(request)
+            headers: request.headers,
+        })
     }
 
     /// The requested endpoint.
@@ -86,10 +82,8 @@ impl Request {
 
     /// The value of a header, if present.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().skip(1).find_map(|line| {
-            let (key, value) = line.split_once(':')?;
-            key.eq_ignore_ascii_case(name).then(|| value.trim())
-        })
+        let found = self.headers.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value.as_str())
     }
 
     /// The value of a form field, if present.

@@ -1,25 +1,11 @@
-//! Tests the parts of the harness that compute something: the figures of benchmarks, the output of `ip` and
-//! `iptables`, and the spellings of a header's name.
+//! Tests the parts of the harness that compute something: the figures of benchmarks, the output of `iptables`,
+//! and the spellings of a header's name.
 
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 
-use authmesh_test_support::bench::{Figure, Options, median, quantile};
-use authmesh_test_support::netns::{count_packets, owner_has_ended, process_start_time, route_covers};
+use authmesh_test_support::bench::{Figure, median, quantile};
+use authmesh_test_support::netns::{count_packets, owner_has_ended, process_start_time};
 use authmesh_test_support::spellings::spellings;
-
-fn options(arguments: &[&str]) -> Result<Options, String> {
-    Options::parse(arguments.iter().map(std::ffi::OsString::from))
-}
-
-#[test]
-fn unknown_arguments_are_refused_except_those_of_cargo() {
-    let quick = options(&["--bench", "--quick", "--json", "f.json"]).unwrap();
-    assert!(quick.quick);
-    assert_eq!(quick.json, Some(PathBuf::from("f.json")));
-    assert!(options(&["--json"]).unwrap_err().contains("needs a file"));
-    assert!(options(&["--fast"]).unwrap_err().contains("--fast"));
-}
 
 #[test]
 fn goals_are_minima_or_maxima() {
@@ -41,20 +27,6 @@ fn quantiles_are_measured_values() {
     assert_eq!(median(&values), 2.0);
     assert_eq!(quantile(&values, 0.99), 3.0);
     assert_eq!(quantile(&values, 1.0), 3.0);
-}
-
-#[test]
-fn routes_cover_their_prefix() {
-    let address = Ipv4Addr::new(10, 201, 7, 254);
-    assert!(route_covers("10.0.0.0/8 via 192.0.2.1 dev eth0", address));
-    assert!(route_covers("10.201.7.254 dev tun0 scope link", address));
-    assert!(route_covers("unreachable 10.201.0.0/16", address));
-    assert!(!route_covers(
-        "10.201.6.0/24 dev br0 proto kernel scope link src 10.201.6.1",
-        address
-    ));
-    assert!(!route_covers("default via 10.201.7.254 dev eth0", address));
-    assert!(!route_covers("", address));
 }
 
 #[test]
