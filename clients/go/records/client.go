@@ -5,23 +5,22 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
-	"net/http"
-	"net/url"
-	"strings"
-	"sync/atomic"
 	"time"
+
+	"authmesh.invalid/authmesh/internal/apiclient"
 )
 
-const (
-	// A node gives up after 10 s by default, and then says why.
-	defaultTimeout = 12 * time.Second
-	connectTimeout = 3 * time.Second
-	// Shorter than a node's or proxy's, because a creation fails if its connection is being closed.
-	idleTimeout    = 4 * time.Second
-	maxConnections = 256
-	maxHeaderBytes = 64 << 10
-)
+// A node gives up after 10 s by default, and then says why.
+const defaultTimeout = 12 * time.Second
+
+var tokenAPI = apiclient.API{
+	ExampleAddress: "http://authmesh:8450",
+	// Enough for 1,000 records of the largest size.
+	MaxResponseBytes:  16 << 20,
+	ErrInvalid:        ErrInvalid,
+	ErrUnavailable:    ErrUnavailable,
+	ErrOutcomeUnknown: ErrOutcomeUnknown,
+}
 
 // Config configures a [Client]. Nodes and APIKey are required.
 type Config struct {
@@ -37,70 +36,23 @@ type Config struct {
 
 // A Client manages token records. It is safe for concurrent use. Each method names the scope that it needs.
 type Client struct {
-	nodes         []string
-	authorization string
-	timeout       time.Duration
-	// transport has no proxy. It is used without an [http.Client], which would follow redirects.
-	transport *http.Transport
-	// preferred is the index of the node at which calls start.
-	preferred atomic.Int32
+	nodes   *apiclient.Client
+	timeout time.Duration
 }
 
 // New checks the configuration, and returns a client. It does not contact a node.
 func New(config Config) (*Client, error) {
-	key := strings.TrimSpace(config.APIKey)
+	nodes, err := apiclient.New(tokenAPI, config.Nodes, config.APIKey, config.TLS)
 	switch {
-	case len(config.Nodes) == 0:
-		return nil, errors.New("records: Config.Nodes is empty")
-	case key == "" || strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' }):
+	case err != nil:
+		return nil, fmt.Errorf("records: %w", err)
+	case !apiclient.IsCredential(config.APIKey):
 		return nil, errors.New("records: Config.APIKey must be a key from `authmesh tokens create`")
 	case config.Timeout < 0:
 		return nil, errors.New("records: Config.Timeout is negative")
 	}
-
-	nodes := make([]string, len(config.Nodes))
-	for i, address := range config.Nodes {
-		u, err := url.Parse(strings.TrimSpace(address))
-		if err != nil || !isNodeAddress(u) {
-			// The message omits the address, which could contain a password.
-			return nil, fmt.Errorf("records: Config.Nodes[%d] must be one address like http://authmesh:8450", i)
-		}
-		if config.TLS != nil && u.Scheme != "https" {
-			return nil, fmt.Errorf("records: Config.TLS is set, but Config.Nodes[%d] does not start with https://", i)
-		}
-		nodes[i] = u.Scheme + "://" + u.Host + strings.TrimRight(u.EscapedPath(), "/")
-	}
-
-	return &Client{
-		nodes:         nodes,
-		authorization: "Bearer " + key,
-		timeout:       cmp.Or(config.Timeout, defaultTimeout),
-		transport:     newTransport(config.TLS),
-	}, nil
+	return &Client{nodes: nodes, timeout: cmp.Or(config.Timeout, defaultTimeout)}, nil
 }
 
 // CloseIdleConnections closes the keep-alive connections, which otherwise close after a few seconds.
-func (c *Client) CloseIdleConnections() { c.transport.CloseIdleConnections() }
-
-func isNodeAddress(u *url.URL) bool {
-	return (u.Scheme == "http" || u.Scheme == "https") && u.Hostname() != "" && u.User == nil && u.RawQuery == "" &&
-		!strings.Contains(u.Host+u.Path, ",")
-}
-
-func newTransport(config *tls.Config) *http.Transport {
-	if config != nil {
-		config = config.Clone()
-		// A configuration that the service also uses elsewhere may offer HTTP/2, which this transport does not speak.
-		config.NextProtos = nil
-	}
-	return &http.Transport{
-		DialContext:            (&net.Dialer{Timeout: connectTimeout}).DialContext,
-		TLSClientConfig:        config,
-		TLSHandshakeTimeout:    connectTimeout,
-		DisableCompression:     true,
-		MaxConnsPerHost:        maxConnections,
-		MaxIdleConnsPerHost:    maxConnections,
-		IdleConnTimeout:        idleTimeout,
-		MaxResponseHeaderBytes: maxHeaderBytes,
-	}
-}
+func (c *Client) CloseIdleConnections() { c.nodes.CloseIdleConnections() }

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
+	"authmesh.invalid/authmesh/internal/apiclient"
 	"authmesh.invalid/authmesh/records/internal/wire"
 )
 
@@ -98,22 +98,30 @@ func HTTPStatus(err error) int {
 	return http.StatusInternalServerError
 }
 
-// parseError ignores the status, because a proxy's 401 or 404 says nothing about a token.
-func parseError(response *http.Response, body []byte) error {
-	var problem wire.Problem
-	err := json.Unmarshal(body, &problem)
-	name, isFromNode := strings.CutPrefix(problem.Type, wire.ProblemPrefix)
-	// The last two come from a node's other listeners.
-	if err != nil || !isFromNode || name == "not-found" || name == "admin-credential" {
-		return fmt.Errorf("%w: the response with status %d is not from the token API at a node's tokens.listen",
-			ErrUnavailable, response.StatusCode)
+// judgeError ignores the status, because a proxy's 401 or 404 says nothing about a token.
+func judgeError(response apiclient.Response) (apiclient.Outcome, error) {
+	name, detail := response.Problem()
+	var fields wire.Problem
+	// The two names come from a node's other listeners.
+	isFromTokenAPI := name != "" && name != "not-found" && name != "admin-credential"
+	if !isFromTokenAPI || json.Unmarshal(response.Body, &fields) != nil {
+		return apiclient.Unknown, fmt.Errorf(
+			"%w: the response with status %d is not from the token API at a node's tokens.listen",
+			ErrUnavailable, response.Status)
 	}
 	seconds, _ := strconv.ParseUint(response.Header.Get("Retry-After"), 10, 32)
-	return &Error{
+	err := &Error{
 		Problem:        name,
-		Detail:         problem.Detail,
-		Reason:         Reason(problem.Reason),
+		Detail:         detail,
+		Reason:         Reason(fields.Reason),
 		RetryAfter:     time.Duration(seconds) * time.Second,
-		RefusedAlready: problem.RefusedAlready,
+		RefusedAlready: fields.RefusedAlready,
 	}
+	switch {
+	case !errors.Is(err, ErrUnavailable):
+		return apiclient.Decided, err
+	case err.RefusedAlready:
+		return apiclient.Incomplete, err
+	}
+	return apiclient.Unknown, err
 }

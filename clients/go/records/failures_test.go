@@ -17,9 +17,9 @@ import (
 	"testing"
 	"time"
 
+	"authmesh.invalid/authmesh/internal/apiclient"
 	"authmesh.invalid/authmesh/records"
 	"authmesh.invalid/authmesh/records/internal/backend"
-	"authmesh.invalid/authmesh/records/internal/wire"
 )
 
 func serve(t *testing.T, handler http.HandlerFunc) string {
@@ -32,7 +32,7 @@ func respondWith(t *testing.T, status int, body string) string {
 	return serve(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, body, status) })
 }
 
-func problemBody(name string) string { return fmt.Sprintf(`{"type":%q}`, wire.ProblemPrefix+name) }
+func problemBody(name string) string { return fmt.Sprintf(`{"type":%q}`, apiclient.ProblemPrefix+name) }
 
 func proxyTo(t *testing.T, b *backend.Backend) http.Handler {
 	return httputil.NewSingleHostReverseProxy(try(url.Parse(b.Config.Nodes[0])).ok(t))
@@ -244,7 +244,7 @@ func TestWithoutTheDatabaseEndReportsThatAnyNodeHasRevokedTheKey(t *testing.T) {
 	for _, isRefused := range [][2]bool{{false, false}, {true, false}, {false, true}} {
 		var nodes []string
 		for _, each := range isRefused {
-			body := fmt.Sprintf(`{"type":%q,"refused_already":%t}`, wire.ProblemPrefix+"store", each)
+			body := fmt.Sprintf(`{"type":%q,"refused_already":%t}`, apiclient.ProblemPrefix+"store", each)
 			nodes = append(nodes, respondWith(t, http.StatusServiceUnavailable, body))
 		}
 		client := try(records.New(records.Config{Nodes: nodes, APIKey: "key"})).ok(t)

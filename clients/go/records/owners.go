@@ -81,7 +81,7 @@ func (c *Client) end(ctx context.Context, path string, query url.Values) (Ended,
 	// A node that is cut off from the cluster never confirms, so ask the others. After a deletion, they may find no
 	// records, and confirm without revoking anything.
 	keepsRecords := path != tokensPath || query.Has("kind")
-	for r.offset = 1; keepsRecords && err == nil && !*ended.Confirmed && r.offset < len(c.nodes); r.offset++ {
+	for r.offset = 1; keepsRecords && err == nil && !*ended.Confirmed && r.offset < c.nodes.NodeCount(); r.offset++ {
 		if again, err := call[wire.Ended](ctx, c, r); err == nil {
 			ended.Confirmed = again.Confirmed
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"authmesh.invalid/authmesh/authmeshtest"
+	"authmesh.invalid/authmesh/internal/apiclient"
 	"authmesh.invalid/authmesh/records"
 	"authmesh.invalid/authmesh/records/internal/wire"
 )
@@ -149,7 +150,7 @@ func respond(w http.ResponseWriter, response any) {
 }
 
 func problem(status int, name, detail string) *wire.Problem {
-	return &wire.Problem{Status: status, Type: wire.ProblemPrefix + name, Detail: detail}
+	return &wire.Problem{Status: status, Type: apiclient.ProblemPrefix + name, Detail: detail}
 }
 
 func refused(reason records.Reason) *wire.Problem {

@@ -9,9 +9,6 @@ import (
 	"unicode/utf8"
 )
 
-// ProblemPrefix precedes the name in [Problem.Type].
-const ProblemPrefix = "https://authmesh.dev/problems/"
-
 // Seconds is a duration that is sent in whole seconds, rounded down.
 type Seconds time.Duration
 
