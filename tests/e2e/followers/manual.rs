@@ -125,7 +125,7 @@ async fn the_examples_for_go_run_as_printed() {
         go(&words.skip(1).collect::<Vec<_>>());
     }
     let minimal = build("minimal");
-    let [routes, _own_tokens, unit_test] = examples("go").try_into().unwrap();
+    let [routes, _own_tokens, _cache, unit_test] = examples("go").try_into().unwrap();
     fs::write(project.join("main.go"), routes).unwrap();
     fs::write(project.join("main_test.go"), unit_test).unwrap();
     let routes = build("routes");

@@ -12,6 +12,7 @@ mod bursts;
 mod clients;
 mod dev_mode;
 mod forward_auth;
+mod go_cache;
 mod gossip;
 mod introspection;
 mod issuers;
