@@ -31,7 +31,11 @@ impl Scenario {
                 scenario.log_cap = rng.between(4, 8) as usize;
                 scenario.appends_log_only = true;
                 // One of the two shards does not own the slot yet.
-                vec![Fault::Move(0, 0, duration), Fault::Move(0, 1, duration)]
+                Vec::from([0, 1].map(|to_shard| Fault::Move {
+                    channel: 0,
+                    to_shard,
+                    duration,
+                }))
             }
         };
         scenario.faults.extend(faults.into_iter().map(|fault| (at, fault)));
