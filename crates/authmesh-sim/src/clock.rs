@@ -1,5 +1,7 @@
 //! The clocks of the nodes, and the exact virtual time of the simulation, which no node can read.
 
+use std::time::Duration;
+
 use authmesh_proto::time::{Moment, Now};
 
 /// An instant or a duration in true (virtual) time, in nanoseconds. Instants count from the start of the simulation.
@@ -11,6 +13,10 @@ pub const SECOND: Nanos = 1000 * MS;
 pub const START_TIME: u64 = 1_800_000_000;
 /// The maximum clock drift, in parts per million.
 pub const MAX_DRIFT: u64 = 500;
+
+pub(crate) fn nanos(duration: Duration) -> Nanos {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
 
 /// The clocks of one node.
 #[derive(Debug, Clone)]

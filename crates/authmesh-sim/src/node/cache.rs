@@ -4,7 +4,9 @@
 
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, Lifespan, RefreshSchedule, refresh_lock_name};
+use authmesh_proto::fill::{
+    self, Action, Fill, FillConfig, Input, LeaseOutcome, Lifespan, Place, RefreshSchedule, refresh_lock_name,
+};
 use authmesh_proto::freshness::{Dependency, Stamp, Version};
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position};
 use authmesh_proto::log::Head;
@@ -13,8 +15,9 @@ use authmesh_proto::record::{Content, Record, Stored, TagPosition};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire;
 
-use super::{Job, L2_TIMEOUT, Node, Output};
+use super::{CacheKey, Job, L2_TIMEOUT, Node, Output};
 use crate::checker::Expectation;
+use crate::clock::nanos;
 use crate::redis::{Answer, Op};
 use crate::rules::Defect;
 
@@ -39,6 +42,8 @@ pub(super) struct Flight {
     log_positions: Vec<Option<(Epoch, Position)>>,
     /// For each caller: the oldest versions that the checker allows, and whether it joined a running fill.
     waiters: Vec<(Expectation, bool)>,
+    /// Whether L2 has shown since the last read that the key has a record, a lock or a hold.
+    has_reached_l2: bool,
     /// The loaded value.
     version: Option<u64>,
     /// When the callers get the stale value instead.
@@ -59,12 +64,47 @@ pub enum L2Lookup {
     Invalid(Vec<u8>),
     /// A record that fails on its tags. Only a new value may replace it.
     Unproven(Vec<u8>),
+    OnHold,
     /// No record, or a record that this node cannot validate.
     Miss,
 }
 
-fn nanos(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+impl CacheKey {
+    /// The channels of the key and of its tags.
+    pub fn channels(&self) -> impl Iterator<Item = ChannelId> {
+        let tags = self.tags.iter().map(|tag| tag.slot().channel);
+        tags.chain([self.name.slot().channel])
+    }
+
+    /// The record is valid only while the log has this place. `applied` returns the fill position in a tag's channel.
+    pub(super) fn encode_record(
+        &self,
+        now: Now,
+        version: u64,
+        ttl: Duration,
+        (epoch, generation): Place,
+        applied: impl Fn(ChannelId) -> Option<(Epoch, Position)>,
+    ) -> Vec<u8> {
+        let tags = self.tags.iter().map(|tag| TagPosition {
+            tag: *tag,
+            applied: applied(tag.slot().channel),
+        });
+        let record = Record {
+            filled_at: now.wall,
+            tags: tags.collect(),
+            value: version.to_be_bytes().to_vec(),
+        };
+        let content = Content::Record {
+            expires: now.wall.saturating_add(ttl.as_secs()),
+            sealed: wire::encode(&record),
+        };
+        Stored {
+            epoch,
+            generation,
+            content,
+        }
+        .encode()
+    }
 }
 
 impl Node {
@@ -168,6 +208,7 @@ impl Node {
             captured: version,
             log_positions: Vec::new(),
             waiters: vec![(expected, false)],
+            has_reached_l2: false,
             version: None,
             fall_back_at: Moment::NEVER,
         };
@@ -209,6 +250,7 @@ impl Node {
                 // an invalidation of the key that is not in the log yet.
                 Action::ReadL2 => {
                     flight.captured = self.shared.history.version();
+                    flight.has_reached_l2 = false;
                     flight.log_positions = ChannelId::all().map(|id| self.machine.applied(id)).collect();
                     let is_coherent = self.is_coherent(now);
                     let read = self.machine.begin_read(now, name).filter(|_| is_coherent);
@@ -264,14 +306,16 @@ impl Node {
                         L2_TIMEOUT,
                     );
                 }
-                // Would return the value without caching it, because the key is on hold. No simulated writer takes a
-                // hold.
-                Action::ReturnUncached => {}
+                Action::ReturnUncached if !self.rules.has_defect(Defect::HeldValueCached) => result = flight.version,
                 // A tick ends a pause, and no simulated load has a timeout.
                 Action::Pause | Action::CancelLoad(_) => {}
-                Action::StoreInL1 => {
+                Action::StoreInL1 | Action::ReturnUncached => {
                     if let Some(version) = flight.version {
                         self.store_in_l1(now, flight.key, flight.captured, version, lifespan);
+                        if !flight.has_reached_l2 {
+                            let key = flight.key;
+                            self.outputs.push(Output::CachedWithoutL2 { key, version });
+                        }
                         result = Some(version);
                     }
                 }
@@ -312,7 +356,7 @@ impl Node {
         }
     }
 
-    fn release_lock(&mut self, name: EntryName, nonce: Nonce) {
+    pub(super) fn release_lock(&mut self, name: EntryName, nonce: Nonce) {
         self.start_call(Job::IgnoreResponse, Op::Release { name, nonce }, L2_TIMEOUT);
     }
 
@@ -324,7 +368,7 @@ impl Node {
             .is_current(stamp, || tags.chain([Dependency::from(&key.name)]))
     }
 
-    fn store_in_l1(&mut self, now: Now, key: usize, captured: Version, version: u64, lifespan: Lifespan) {
+    pub(super) fn store_in_l1(&mut self, now: Now, key: usize, captured: Version, version: u64, lifespan: Lifespan) {
         let stamp = Stamp::from(if self.rules.has_defect(Defect::StampedAfterLoad) {
             self.shared.history.version()
         } else {
@@ -358,27 +402,34 @@ impl Node {
         }
     }
 
-    /// The record is valid only while the log has this epoch and L2 generation.
-    fn encode_record(&self, now: Now, flight: &Flight, (epoch, l2_generation): (Epoch, u64)) -> Vec<u8> {
-        let tags = self.keys[flight.key].tags.iter().map(|tag| TagPosition {
-            tag: *tag,
-            applied: flight.log_positions[tag.slot().channel.index()],
-        });
-        let record = Record {
-            filled_at: now.wall,
-            tags: tags.collect(),
-            value: flight.version.unwrap_or(0).to_be_bytes().to_vec(),
+    fn encode_record(&self, now: Now, flight: &Flight, place: Place) -> Vec<u8> {
+        let applied = |channel: ChannelId| flight.log_positions[channel.index()];
+        self.keys[flight.key].encode_record(now, flight.version.unwrap_or(0), self.value_ttl, place, applied)
+    }
+
+    pub(super) fn l2_validity(
+        &self,
+        now: Now,
+        key: &CacheKey,
+        head: &Head,
+        value: &[u8],
+        sent_at: Moment,
+    ) -> L2Validity {
+        // `open` would decrypt the record, but the simulation does not encrypt records.
+        let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
+        let read = L2Read {
+            name: key.name,
+            sent_at,
         };
-        let content = Content::Record {
-            expires: now.wall.saturating_add(self.value_ttl.as_secs()),
-            sealed: wire::encode(&record),
-        };
-        Stored {
-            epoch,
-            generation: l2_generation,
-            content,
-        }
-        .encode()
+        node::validate_l2(
+            || &self.machine,
+            now,
+            &read,
+            (head, value),
+            key.tags[0],
+            open,
+            &self.shared,
+        )
     }
 
     /// Validates bytes that were read from L2, together with the head of the key's log.
@@ -394,13 +445,7 @@ impl Node {
         let (Some(head), Some(value)) = (head, value) else {
             return L2Lookup::Miss;
         };
-        let name = self.keys[key].name;
-        let tag = self.keys[key].tags[0];
-        // `open` would decrypt the record, but the simulation does not encrypt records.
-        let open = |_, _, bytes: &[u8]| wire::decode::<Record>(bytes).map_err(|_| L2Validity::Outdated);
-        let read = L2Read { name, sent_at };
-        let judgement = node::validate_l2(|| &self.machine, now, &read, (&head, &value), tag, open, &self.shared);
-        match judgement {
+        match self.l2_validity(now, &self.keys[key], &head, &value, sent_at) {
             L2Validity::Valid(record, expires) | L2Validity::Expired(record, expires) => {
                 let wall = Duration::from_secs(now.wall);
                 let mut lifespan = Lifespan::of_record(&record, expires, wall, self.value_ttl, self.stale_for);
@@ -420,7 +465,8 @@ impl Node {
             }
             L2Validity::Unproven | L2Validity::BehindWriter(_) => L2Lookup::Unproven(value),
             L2Validity::Outdated => L2Lookup::Invalid(value),
-            L2Validity::OnHold | L2Validity::Malformed(_) | L2Validity::Behind(_) | L2Validity::Miss => L2Lookup::Miss,
+            L2Validity::OnHold => L2Lookup::OnHold,
+            L2Validity::Malformed(_) | L2Validity::Behind(_) | L2Validity::Miss => L2Lookup::Miss,
         }
     }
 
@@ -451,9 +497,11 @@ impl Node {
                 is_served: false,
             },
             L2Lookup::Invalid(bytes) => fill::L2Lookup::Outdated(bytes),
+            L2Lookup::OnHold => fill::L2Lookup::OnHold,
             L2Lookup::Miss if head.is_none() || stored.is_some() => fill::L2Lookup::Unknown,
             L2Lookup::Miss => fill::L2Lookup::Miss,
         };
+        flight.has_reached_l2 = matches!(lookup, fill::L2Lookup::Aging { .. } | fill::L2Lookup::OnHold);
 
         let position = flight.log_positions[self.keys[flight.key].name.slot().channel.index()];
         let input = Input::L2Read {
@@ -487,11 +535,12 @@ impl Node {
     }
 
     pub(super) fn on_lock(&mut self, now: Now, id: u64, response: Option<Answer>) {
-        let Some(flight) = self.take_flight(id) else { return };
+        let Some(mut flight) = self.take_flight(id) else { return };
         let outcome = match response {
             Some(Answer::Locked(outcome)) => Some(outcome),
             _ => None,
         };
+        flight.has_reached_l2 |= outcome.is_some_and(|outcome| outcome != LeaseOutcome::NoLog);
         self.advance(now, flight, Some(Input::LockAttempted(outcome)));
     }
 

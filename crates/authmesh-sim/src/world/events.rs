@@ -2,16 +2,18 @@
 
 use std::rc::Rc;
 
-use authmesh_proto::ident::{ChannelId, Origin};
+use authmesh_proto::ident::{ChannelId, Nonce, Origin};
 use authmesh_proto::node::Input;
 use authmesh_proto::notice::Notice;
+use authmesh_proto::write::held::ChangeEnd;
 
 use super::World;
 use super::gossip::GossipStep;
 use crate::checker::RunId;
 use crate::clock::{MS, Nanos};
+use crate::node::WriteInput;
 use crate::redis::{Answer, Entry, Op, SealingKey};
-use crate::scenario::Fault;
+use crate::scenario::{Fault, WriteLoad};
 
 const RESUBSCRIBE_DELAY: Nanos = 250 * MS;
 
@@ -52,6 +54,10 @@ pub(super) enum Event {
     MigrationDone(ChannelId, usize),
     /// The next user request arrives at a random node.
     Request,
+    /// The next write arrives at a random node.
+    Write(WriteLoad),
+    /// The source executes the change of a held write, even if this run has ended.
+    ChangeSource(RunId, Nonce),
     /// A gossip message or a result of SWIM reaches this run of a node.
     Gossip(RunId, GossipStep),
     /// All nodes probe each other.
@@ -88,6 +94,8 @@ pub(super) enum Delivery {
     Loaded { flight: u64, version: Option<u64> },
     /// Another node's single-flight lock, for which the flight waits, has ended.
     LockEnded { flight: u64 },
+    /// The change of a held write has ended.
+    ChangeEnded(Nonce, ChangeEnd),
     /// The node's subscription was lost or renewed, so it may have missed notifications.
     SubscriptionChanged,
 }
@@ -144,6 +152,8 @@ impl World {
             Event::LinkHealed { node, shard } => self.heal_link(node, shard),
             Event::MigrationDone(channel, to) => self.finish_migration(channel, to),
             Event::Request => self.run_workload(),
+            Event::Write(load) => self.run_writers(load),
+            Event::ChangeSource(run, write) => self.change_source(run, write),
             Event::Gossip(run, step) => self.on_gossip_step(run, step),
             Event::SwimRound => self.run_swim_round(),
             Event::Reconcile => self.reconcile(),
@@ -164,6 +174,7 @@ impl World {
             Delivery::KeyRing(ring) => node.set_ring(now, &ring),
             Delivery::Loaded { flight, version } => node.on_loaded(now, flight, version),
             Delivery::LockEnded { flight } => node.on_lock_end(now, flight),
+            Delivery::ChangeEnded(write, end) => node.advance_write(now, write, WriteInput::ChangeEnded(end)),
             Delivery::SubscriptionChanged => node.on_disconnect(now),
         });
     }
