@@ -8,6 +8,7 @@
 //! `docs/design/decisions/0010-a-write-holds-its-keys.md` explains this order. An old value can stay cached until it
 //! expires only if the writer dies and one of the following also happens:
 //!
+//! - The change ran without a hold, because the writer could not reach Redis.
 //! - The source executes the change only after the hold has expired.
 //! - Redis lost the hold, and a node filled the key before the writer next renewed the hold.
 //! - A node that filled the key during the change could not reach L2, and keeps the value in its L1.
