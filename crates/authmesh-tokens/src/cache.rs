@@ -230,6 +230,20 @@ impl RecordCache {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
+        Ok(self.run_change(rules, owners, change).await??)
+    }
+
+    /// Like [`RecordCache::write_and_invalidate_with`], but keeps the database's error apart from those of the cache.
+    pub(crate) async fn run_change<T, F>(
+        &self,
+        rules: WriteOptions,
+        owners: &[&str],
+        change: F,
+    ) -> Result<Result<T, StoreError>, Error>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
         let (sender, mut result) = oneshot::channel();
         // `Cache::write` runs the closure, then waits for the invalidation. The channel delivers the result earlier.
         let write = self.records_by_owner.write_with(rules, owners, || async move {
@@ -242,13 +256,10 @@ impl RecordCache {
 
         tokio::select! {
             biased;
-            Ok(result) = &mut result => Ok(result?),
+            Ok(result) = &mut result => Ok(result),
             write_result = write => {
                 let _outcome = write_result?;
-                let result = result
-                    .try_recv()
-                    .map_err(|_| Error::unavailable("the change was aborted without a result"))?;
-                Ok(result?)
+                result.try_recv().map_err(|_| Error::unavailable("the change was aborted without a result"))
             }
         }
     }

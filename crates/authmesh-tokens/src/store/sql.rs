@@ -113,7 +113,8 @@ macro_rules! run_statement {
             loop {
                 let result = match &$store.pool {
                     Pool::Postgres(pool) => {
-                        let mut checkout = $store.wait_for_connection(deadline, pool.acquire()).await?;
+                        let checkout = $store.wait_for_connection(deadline, pool.acquire()).await;
+                        let mut checkout = checkout.map_err(|error| after_attempts(error, $begin, is_uncertain))?;
                         let query = async {
                             let bypasses_pooler = checkout.is_direct();
                             let connection = checkout.connection_with_timeout($store.timeout).await?;
@@ -181,7 +182,7 @@ macro_rules! run_statement {
                     }
                     result => {
                         $store.outage.record_response();
-                        return result.map_err(|error| to_store_error(&error));
+                        return result.map_err(|error| after_attempts(to_store_error(&error), $begin, is_uncertain));
                     }
                 }
             }
@@ -193,6 +194,15 @@ macro_rules! run_statement {
     ($store:ident, $statement:ident ( $($argument:expr),* )) => {
         run_statement!($store, Begin::ForRead, $statement($($argument),*), |_: &_| true)
     };
+}
+
+/// The rejection of a retry does not show that the first attempt of a write has changed nothing.
+fn after_attempts(error: StoreError, begin: Begin, is_uncertain: bool) -> StoreError {
+    if is_uncertain && matches!(begin, Begin::ForWrite) && !error.is_outcome_unknown() {
+        StoreError::Unavailable(format!("the connection broke during a change, and then {error}"))
+    } else {
+        error
+    }
 }
 
 impl Pool {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use authmesh_core::WriteOptions;
 use authmesh_proto::crypto::SealKeyId;
 use authmesh_proto::time::Unix;
 
@@ -260,8 +261,12 @@ impl Tokens {
         } else {
             Vec::new()
         };
-        let end = async move { Ok(store.end(&owner, [&kinds[0], &kinds[1]], now).await) };
-        let result = self.0.cache.write_and_invalidate(&row.owner, end).await?;
+        let end = async move { store.end(&owner, [&kinds[0], &kinds[1]], now).await };
+        let result = self
+            .0
+            .cache
+            .run_change(WriteOptions::default(), &[&row.owner], end)
+            .await?;
 
         // Nodes may have cached verdicts for the ended tokens, so the cluster needs revocations too. If the outcome is
         // unknown, the link may be used up, and then no retry would make them.

@@ -68,3 +68,20 @@ async fn a_link_revokes_the_access_tokens_of_the_sessions_that_it_ends() {
     site.tokens[0].consume("reset", &link.value).await.unwrap_err();
     site.mesh.verify(0, &token).await.unwrap_err();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_records_stay_uncached_while_a_link_may_still_be_ended() {
+    let (site, _) = site_with_key().await;
+    let link = site.tokens[0].create(NewToken::link("reset", "alice")).await.unwrap();
+    lose_next_response(&site);
+    site.tokens[0].consume("reset", &link.value).await.unwrap_err();
+
+    for (pause, expected_queries) in [(1, 2), (10, 1)] {
+        tokio::time::sleep(Duration::from_secs(pause)).await;
+        site.stores[0].calls.store(0, Ordering::SeqCst);
+        for _ in 0..2 {
+            site.tokens[0].list("alice").await.unwrap();
+        }
+        assert_eq!(site.stores[0].calls.load(Ordering::SeqCst), expected_queries);
+    }
+}
