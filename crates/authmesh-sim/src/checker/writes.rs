@@ -37,6 +37,8 @@ pub struct KeyHistory {
     is_invalidated: bool,
     /// Whether Redis has lost or outdated the key's value, or a former primary has responded for it.
     pub is_lost: bool,
+    /// Whether a former primary has responded for one of the key's tags before the value was stored.
+    pub has_deposed_tag: bool,
 }
 
 impl KeyHistory {
@@ -54,6 +56,7 @@ impl KeyHistory {
             is_overwritten: false,
             is_invalidated: false,
             is_lost: false,
+            has_deposed_tag: false,
         }
     }
 
@@ -96,7 +99,7 @@ impl KeyHistory {
     /// Whether this write has won its key, and no documented event has freed the key since the write began.
     #[must_use]
     pub fn is_winner(&self, now: Nanos) -> bool {
-        self.has_value_after(now) && !self.is_invalidated && !self.is_lost
+        self.has_value_after(now) && !self.is_invalidated && !self.is_lost && !self.has_deposed_tag
     }
 
     /// Whether only a fault that the documentation of held writes lists has let a node cache the key until now.

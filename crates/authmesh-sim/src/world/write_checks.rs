@@ -65,6 +65,13 @@ impl WriteHistory {
         }
     }
 
+    pub(super) fn on_deposed_response(&mut self, channel: ChannelId) {
+        self.on_loss(|other| other == channel);
+        for history in self.keys.iter_mut().filter(|history| history.stored_at.is_none()) {
+            history.has_deposed_tag |= history.key.tags.iter().any(|tag| tag.slot().channel == channel);
+        }
+    }
+
     pub(super) fn on_append(&mut self, entry: &Entry) {
         self.keys.iter_mut().for_each(|history| history.on_append(entry));
     }

@@ -7,8 +7,8 @@ use authmesh_proto::ident::{ChannelId, EntryName, ScopeId};
 use authmesh_proto::log::Head;
 use authmesh_proto::node::L2Read;
 use authmesh_proto::record::{Content, Record, Stored};
-use authmesh_proto::write::insert_if_absent::{Action, Evidence, Input, InsertIfAbsent, Occupant, Outcome, TagLog};
-use futures_util::future::join_all;
+use authmesh_proto::write::insert_if_absent::{Action, Evidence, Input, InsertIfAbsent, Occupant, Outcome};
+use futures_util::future::try_join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -86,24 +86,16 @@ impl CacheState {
 
     async fn read_key_and_tags(&self, name: EntryName, tags: &[ScopeId]) -> Result<Input, PortError> {
         let node = &self.node;
-        let read_tag_log = async |channel| TagLog {
-            channel,
-            head: node
-                .l2
-                .read_head(channel)
-                .await
-                .map(|head| (head.epoch(), head.position)),
-            applied: node.machine().applied(channel),
+        let read_head = async |channel| {
+            let head = node.l2.read_for_claim(EntryName::first_in(channel)).await?.head;
+            Ok(head.map(|head| (channel, (head.epoch(), head.position))))
         };
         let stale_tag = self.namespace.serves_stale().then_some(&STALE_TAG);
         let channels: BTreeSet<ChannelId> = tags.iter().chain(stale_tag).map(|tag| tag.slot().channel).collect();
 
         let sent_at = node.now().boot;
-        let (stored, tag_logs) = tokio::join!(
-            node.l2.read_claimed(name),
-            join_all(channels.into_iter().map(read_tag_log))
-        );
-        let StoreRead { head, value } = stored?;
+        let tag_heads = try_join_all(channels.into_iter().map(read_head));
+        let (StoreRead { head, value }, tag_heads) = tokio::try_join!(node.l2.read_for_claim(name), tag_heads)?;
         let occupant = match head.zip(value) {
             Some((head, bytes)) => Some(Occupant {
                 validity: self
@@ -117,7 +109,7 @@ impl CacheState {
         Ok(Input::Read {
             place: head.map(|head| head.place()),
             occupant,
-            tag_logs,
+            tag_heads: tag_heads.into_iter().collect(),
         })
     }
 

@@ -86,11 +86,6 @@ impl L2 {
             .ok()
     }
 
-    /// `None`: the read has failed, or there is no log.
-    pub(crate) async fn read_head(&self, channel: ChannelId) -> Option<Head> {
-        self.read(EntryName::first_in(channel)).await?.head
-    }
-
     /// Whether the channel's shard responds now, whichever call has timed out before.
     pub(crate) async fn responds(&self, channel: ChannelId) -> bool {
         let name = EntryName::first_in(channel);
@@ -171,8 +166,8 @@ impl L2 {
         to_store_reply(&self.call("insert", name, Skip::Never, call).await)
     }
 
-    /// The read before [`Self::claim`].
-    pub(crate) async fn read_claimed(&self, name: EntryName) -> Result<StoreRead, PortError> {
+    /// A read before [`Self::claim`].
+    pub(crate) async fn read_for_claim(&self, name: EntryName) -> Result<StoreRead, PortError> {
         self.observe(name, self.store.read(name)).await
     }
 

@@ -63,17 +63,6 @@ pub struct Occupant {
     pub evidence: Evidence,
 }
 
-/// What this node knows about the log of a tag.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TagLog {
-    /// The tag's channel.
-    pub channel: ChannelId,
-    /// The head that was just read. `None`: the read has failed.
-    pub head: Option<(Epoch, Position)>,
-    /// How far this node has applied the log.
-    pub applied: Option<(Epoch, Position)>,
-}
-
 /// The end of an [`InsertIfAbsent`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
@@ -102,10 +91,13 @@ pub enum Input {
         place: Option<Place>,
         /// The key's value.
         occupant: Option<Occupant>,
-        /// One for each channel of the new value's tags.
-        tag_logs: Vec<TagLog>,
+        /// The heads of the logs of the new value's tags. `None`: one of them has no log.
+        ///
+        /// What this node has applied would not do: an invalidation that it has yet to read would count as later than
+        /// the value, and let a second caller win.
+        tag_heads: Option<Positions>,
     },
-    /// The response to [`Action::Read`] if the key could not be read.
+    /// The response to [`Action::Read`] if one of the reads has failed.
     ReadFailed,
     /// The response to [`Action::Insert`].
     InsertReplied(StoreReply),
@@ -174,9 +166,9 @@ impl InsertIfAbsent {
                 Input::Read {
                     place,
                     occupant,
-                    tag_logs,
+                    tag_heads,
                 },
-            ) => match plan_insert(place, occupant, &tag_logs) {
+            ) => match plan_insert(place, occupant, tag_heads) {
                 Ok(insert) => self.enter(State::Inserting, insert),
                 Err(outcome) => self.finish(outcome),
             },
@@ -202,13 +194,12 @@ impl InsertIfAbsent {
     }
 }
 
-fn plan_insert(place: Option<Place>, occupant: Option<Occupant>, tag_logs: &[TagLog]) -> Result<Action, Outcome> {
-    // With the position that this node has applied, an invalidation that it has not read yet would count as later than
-    // the value. That position only serves while a tag's shard is down, which must not fail the keys of other shards.
-    let positions = tag_logs
-        .iter()
-        .map(|log| Some((log.channel, log.head.or(log.applied)?)));
-    let (place, positions) = place.zip(positions.collect()).ok_or(Outcome::NoLog)?;
+fn plan_insert(
+    place: Option<Place>,
+    occupant: Option<Occupant>,
+    tag_heads: Option<Positions>,
+) -> Result<Action, Outcome> {
+    let (place, positions) = place.zip(tag_heads).ok_or(Outcome::NoLog)?;
     let replaces = occupant.map_or(Ok(None), replaceable_record)?;
     Ok(Action::Insert {
         place,

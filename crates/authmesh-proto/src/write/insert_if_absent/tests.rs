@@ -23,7 +23,7 @@ fn record(tag: ScopeId) -> Record {
     }
 }
 
-fn after_read(occupant: Option<Occupant>, tag_logs: Vec<TagLog>) -> InsertIfAbsent {
+fn after_read(occupant: Option<Occupant>, tag_heads: Option<Positions>) -> InsertIfAbsent {
     let mut machine = InsertIfAbsent::default();
     assert_eq!(machine.poll(), Some(Action::AwaitPositions));
     machine.handle(Input::PositionsAwaited(None));
@@ -31,7 +31,7 @@ fn after_read(occupant: Option<Occupant>, tag_logs: Vec<TagLog>) -> InsertIfAbse
     machine.handle(Input::Read {
         place: Some(PLACE),
         occupant,
-        tag_logs,
+        tag_heads,
     });
     machine
 }
@@ -42,7 +42,7 @@ fn decide(validity: L2Validity, evidence: Evidence) -> Action {
         validity,
         evidence,
     };
-    after_read(Some(occupant), Vec::new()).poll().unwrap()
+    after_read(Some(occupant), Some(Positions::new())).poll().unwrap()
 }
 
 fn insert(replaces: Option<&[u8]>) -> Action {
@@ -63,7 +63,7 @@ fn l2_chooses_the_winner_of_a_free_key() {
         (StoreReply::Refused, &[Action::Finish(Outcome::Lost)]),
         (StoreReply::Failed, &[Action::Finish(Outcome::Failed)]),
     ] {
-        let mut machine = after_read(None, Vec::new());
+        let mut machine = after_read(None, Some(Positions::new()));
         assert_eq!(machine.poll(), Some(insert(None)));
         machine.handle(Input::InsertReplied(reply));
         assert_eq!(Vec::from_iter(core::iter::from_fn(|| machine.poll())), expected);
@@ -100,18 +100,11 @@ fn a_stale_record_frees_its_key_once_no_rounding_explains_its_age() {
 }
 
 #[test]
-fn a_new_record_has_the_positions_of_the_heads() {
-    for (head, expected) in [(Some(position(9)), position(9)), (None, position(5))] {
-        let log = TagLog {
-            channel: CHANNEL,
-            head,
-            applied: Some(position(5)),
-        };
-        let Some(Action::Insert { positions, .. }) = after_read(None, vec![log]).poll() else {
-            panic!("no insert");
-        };
-        assert_eq!(positions[&CHANNEL], expected);
-    }
+fn a_new_record_needs_the_heads_of_its_tags() {
+    let heads = Positions::from([(CHANNEL, position(9))]);
+    let action = after_read(None, Some(heads.clone())).poll();
+    assert!(matches!(action, Some(Action::Insert { positions, .. }) if positions == heads));
+    assert_eq!(after_read(None, None).poll(), Some(Action::Finish(Outcome::NoLog)));
 }
 
 #[test]

@@ -180,6 +180,9 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             adapter.forget(origin.0.into()).await?;
             Reply::Done
         }
+        Op::StoreOrLock { .. } | Op::InsertIfAbsent { .. } | Op::Hold { .. } | Op::Unhold { .. } => {
+            unreachable!("no inserts or holds are generated")
+        }
         Op::Marker(..) | Op::Writers => unreachable!("no statistics are generated"),
         Op::ReadStamp(_) | Op::WriteStamp(..) => unreachable!("no stamps are generated"),
         Op::Heads => unreachable!("the head is compared after each command"),
@@ -222,9 +225,9 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         }
         Answer::Listed(is_listed) | Answer::Registered(is_listed, _) => Reply::Listed(is_listed),
         Answer::EpochStarted(has_started) => Reply::EpochStarted(has_started),
-        Answer::Done if matches!(op, Op::Renew { .. } | Op::Store { .. } | Op::Replace { .. }) => {
-            Reply::Written(has_effect)
-        }
+        Answer::Written(is_written) => Reply::Written(is_written),
+        Answer::Held(_) => unreachable!("no holds are generated"),
+        Answer::Done if matches!(op, Op::Renew { .. } | Op::Replace { .. }) => Reply::Written(has_effect),
         Answer::Done => Reply::Done,
         Answer::Writers(_) => unreachable!("no statistics are generated"),
         Answer::Stamp(..) => unreachable!("no stamps are generated"),

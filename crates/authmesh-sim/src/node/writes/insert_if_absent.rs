@@ -9,7 +9,7 @@ use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Record, Stored};
 use authmesh_proto::time::{Moment, Now};
 use authmesh_proto::wire;
-use authmesh_proto::write::insert_if_absent::{Action, Evidence, Input, InsertIfAbsent, Occupant, TagLog};
+use authmesh_proto::write::insert_if_absent::{Action, Evidence, Input, InsertIfAbsent, Occupant};
 
 use super::insert::store_reply;
 use super::{Driver, WriteEvent, WriteInput, WriteIo};
@@ -50,24 +50,19 @@ impl InsertIfAbsentDriver {
             evidence: evidence(node, now, &head, &bytes),
             bytes,
         });
-        let tag_logs = self
-            .tag_channels
-            .iter()
-            .zip(&answers[1..])
-            .map(|(channel, answer)| TagLog {
-                channel: *channel,
-                head: match answer {
-                    Some(Answer::Looked(Some(head), _)) if !node.rules.has_defect(Defect::TagHeadsUnread) => {
-                        Some((head.epoch(), head.position))
-                    }
-                    _ => None,
-                },
-                applied: node.machine.applied(*channel),
-            });
+        let mut tag_heads = Vec::new();
+        for (channel, answer) in self.tag_channels.iter().zip(&answers[1..]) {
+            let position = match answer {
+                _ if node.rules.has_defect(Defect::TagHeadsUnread) => node.machine.applied(*channel),
+                Some(Answer::Looked(head, _)) => head.map(|head| (head.epoch(), head.position)),
+                _ => return Input::ReadFailed,
+            };
+            tag_heads.push(position.map(|position| (*channel, position)));
+        }
         Input::Read {
             place: head.map(|head| head.place()),
             occupant,
-            tag_logs: tag_logs.collect(),
+            tag_heads: tag_heads.into_iter().collect(),
         }
     }
 }
