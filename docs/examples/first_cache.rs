@@ -28,12 +28,13 @@ async fn main() -> Result<(), Error> {
     let mesh = AuthMesh::builder().join_from_env()?.start().await?;
     let names: Cache<Option<String>> = mesh.cache(Namespace::new("names").lifetime(Duration::from_secs(600)))?;
 
-    let db = pool.clone();
-    let change = move || save_name(db, "alice".into(), "Alice L.".into());
-    names.write(["alice"], change).await?.into_result()?;
+    let user = String::from("alice");
+    let (db, id) = (pool.clone(), user.clone());
+    let change = move || save_name(db, id, "Alice L.".into());
+    names.write([&user], change).await?.into_result()?;
 
-    let load = move || load_name(pool, "alice".into());
-    println!("{:?}", names.get_or_load("alice", load).await?);
+    let name = names.get_or_load(user.clone(), move || load_name(pool, user)).await?;
+    println!("{name:?}");
 
     mesh.shutdown().await;
     Ok(())

@@ -268,16 +268,18 @@ async fn own_data(mesh: &AuthMesh) -> Result<Json<Profile>, Error> {
     Ok(Json((*profile).clone()))
 }
 
-async fn definite_error(names: Cache<String>, transaction: sqlx::PgTransaction<'static>) -> Result<(), Error> {
+async fn definite_error(names: Cache<String>, pool: sqlx::PgPool) -> Result<(), Error> {
     use authmesh::ChangeResult;
 
-    let is_rejection = |error: &sqlx::Error| {
+    let query = sqlx::query("INSERT INTO example_names VALUES ('alice', 'Alice')");
+    let is_duplicate = |error: &sqlx::Error| {
         error
             .as_database_error()
             .is_some_and(|error| error.is_unique_violation())
     };
-    let change = move || async move { ChangeResult::new(transaction.commit().await).definite_if(is_rejection) };
-    Ok(names.write(["alice"], change).await?.into_result()?)
+    let change = move || async move { ChangeResult::new(query.execute(&pool).await).definite_if(is_duplicate) };
+    names.write(["alice"], change).await?.into_result()?;
+    Ok(())
 }
 
 /// What the service had before authmesh.
