@@ -72,7 +72,7 @@ impl Scripts {
             increment: script(&[WRITES, COUNTERS, include_str!("scripts/increment.lua")]),
             // `ALLOW_OOM`, because these scripts can delete counters, which frees memory.
             counter: script(&[ALLOW_OOM, COUNTERS, include_str!("scripts/counter.lua")]),
-            clear_counters: script(&[ALLOW_OOM, COUNTERS, include_str!("scripts/clear_counters.lua")]),
+            clear_counters: script(&[ALLOW_OOM, include_str!("scripts/clear_counters.lua")]),
             // `ALLOW_OOM`, because a node that cannot register cannot prove that it has every revocation.
             register: script(&[ALLOW_OOM, include_str!("scripts/register.lua")]),
             list: script(&[READS, include_str!("scripts/list.lua")]),

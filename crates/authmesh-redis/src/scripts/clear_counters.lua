@@ -1,4 +1,3 @@
--- KEYS: the last clear of a group of counters. ARGV: nonce.
-keep_last_clear(KEYS[1], MIN_CLEAR_MILLIS)
-redis.call('SET', KEYS[1], ARGV[1], 'KEEPTTL')
+-- KEYS: the last clear of a group of counters, which exists only while the channel has such counters. ARGV: nonce.
+redis.call('SET', KEYS[1], ARGV[1], 'XX', 'KEEPTTL')
 return 1

@@ -1,9 +1,14 @@
 -- KEYS: those of a counter. ARGV: by, ttl in ms. Returns the sum as text, because Lua numbers are not exact above 2^53.
-local clear = apply_last_clear()
-if redis.call('EXISTS', KEYS[1]) == 0 then
+local has_note = apply_last_clear()
+local is_new = redis.call('EXISTS', KEYS[1]) == 0
+if KEYS[2] and (is_new or not has_note) then
+  -- The last clear must outlive every note.
+  redis.call('SET', KEYS[3], '', 'NX', 'PX', ARGV[2])
+  redis.call('PEXPIRE', KEYS[3], ARGV[2], 'GT')
+  redis.call('SET', KEYS[2], redis.call('GET', KEYS[3]), 'PX', ARGV[2])
+end
+if is_new then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
-  if clear then redis.call('SET', KEYS[2], clear, 'PX', ARGV[2]) end
-  if KEYS[3] and tonumber(ARGV[2]) > MIN_CLEAR_MILLIS then keep_last_clear(KEYS[3], ARGV[2]) end
   return ARGV[1]
 end
 local sum = redis.pcall('INCRBY', KEYS[1], ARGV[1])

@@ -189,6 +189,26 @@ async fn full_server_rejects_values_but_accepts_revocations() {
 
 #[tokio::test]
 #[ignore = "needs Redis"]
+async fn a_clear_adds_no_key_and_those_of_counters_expire() {
+    let (server, adapter) = Server::connected().await;
+    let (name, group) = (entry(1), authmesh_proto::ident::ScopeId([1; 16]));
+    let clear = || adapter.clear_counters(name.slot().channel, group, nonce());
+    let has_keys = || server.cli(&["KEYS", "*}:c:*"]).contains(":c:");
+    clear().await.unwrap();
+    assert!(!has_keys());
+
+    let group = Some(group);
+    let key = authmesh_core::ports::CounterKey { name, group };
+    adapter
+        .increment(key, 1, std::time::Duration::from_millis(300))
+        .await
+        .unwrap();
+    clear().await.unwrap();
+    crate::fixture::eventually("the keys have expired", async || !has_keys()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
 async fn a_server_that_forgot_the_scripts_gets_them_again() {
     let (server, adapter) = Server::connected().await;
     for _ in 0..3 {

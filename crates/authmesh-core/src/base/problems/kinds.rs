@@ -181,7 +181,7 @@ problem_kinds! {
         severity: Warning,
         expiry_seconds: 30,
         log: (WARN, "authmesh::reports::redis"),
-        summary: "Redis evicts values as soon as they are stored, so nodes share nothing, and locks and counters end early",
+        summary: "Redis evicts values soon after they are stored, so nodes load more often, and locks and counters can end early",
         remedy: "Raise `maxmemory`, lower `redis.log_entries`, or give authmesh a Redis of its own.",
         recovery: "Redis keeps values again",
     }

@@ -95,19 +95,13 @@ where
     }
 }
 
-/// Whether [`look_up`] would return a value. `None` if this node cannot tell.
-pub async fn has_value<V>(cache: &Cache<V>, key: &[u8]) -> Option<bool>
+/// Whether [`look_up`] would return a value.
+pub async fn has_value<V>(cache: &Cache<V>, key: &[u8]) -> bool
 where
     V: Serialize + DeserializeOwned + Send + Sync + 'static,
 {
     let name = cache.name(key);
-    if cache.cached(&name).is_some() {
-        return Some(true);
-    }
-    match cache.shared.read_record(&name).await {
-        L2Lookup::Unknown | L2Lookup::Unavailable => None,
-        lookup => Some(lookup.has_fresh_record()),
-    }
+    cache.cached(&name).is_some() || cache.shared.read_record(&name).await.has_fresh_record()
 }
 
 /// Stores a value that a client has loaded after the miss that returned `ticket`. It invalidates nothing.

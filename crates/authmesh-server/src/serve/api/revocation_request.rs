@@ -241,7 +241,7 @@ fn parse_target(
     let issuer = issuer
         .or_else(|| sign_outs.default_issuer())
         .ok_or_else(|| {
-            invalid("several issuers are configured: select one with `issuer`, or revoke a subject with `all_issuers`")
+            invalid("this node has several issuers or none: select one with `issuer`, or revoke a subject with `all_issuers`")
         })?
         .to_owned();
 

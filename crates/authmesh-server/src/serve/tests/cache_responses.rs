@@ -232,6 +232,14 @@ async fn a_key_has_a_value_or_a_counter_but_never_both() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_invalidation_that_waits_for_its_commit_fails_no_increment() {
+    let (_cluster, [a, _b]) = pair().await;
+    a.wire.faults().on(Op::Commit).hang();
+    assert_eq!(a.status("DELETE", "p/k", &[]).await, 200);
+    assert_eq!(a.increment().await["value"], 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_a_clear_of_their_namespace_resets_all_counters() {
     let (_cluster, [a, b]) = pair().await;
     for (invalidation, expected) in [("p?tag=t", 1), ("other", 2), ("p?tag=t", 3), ("p", 1)] {

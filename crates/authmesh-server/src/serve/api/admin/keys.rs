@@ -27,7 +27,7 @@ pub(super) async fn read(State(app): State<AdminState>, Params(query): Params<Ke
         .ok_or_else(|| {
             Problem::new(
                 problem::QUERY,
-                "several issuers are configured: select one with `issuer`",
+                "this node has several issuers or none: select one with `issuer`",
             )
         })?;
     let jwks = match query.kid {

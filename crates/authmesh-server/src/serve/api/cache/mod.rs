@@ -172,15 +172,11 @@ async fn read(State(app): SharedState, path: EntryPath) -> Result<Response, Prob
             let problem = Problem::new(problem::NOT_FOUND, "the cache has no value for this key");
             Ok(([(FILL_HEADER, base64url::encode(&ticket))], problem).into_response())
         }
-        Lookup::Unknown => Err(unknown_value()),
+        Lookup::Unknown => Err(Problem::new(
+            problem::STORE_UNAVAILABLE,
+            "this node cannot tell now whether the key has a value: try again",
+        )),
     }
-}
-
-fn unknown_value() -> Problem {
-    Problem::new(
-        problem::STORE_UNAVAILABLE,
-        "this node cannot tell now whether the key has a value: try again",
-    )
 }
 
 async fn write(
@@ -303,10 +299,7 @@ async fn increment(State(app): SharedState, path: EntryPath, query: Parameters) 
     let (cache, key) = app.entry(path)?;
     let options = QueryOptions::read(query, &["by", "ttl"])?;
     // The value would hide the counter from every read.
-    if remote::has_value(&cache, key.as_bytes())
-        .await
-        .ok_or_else(unknown_value)?
-    {
+    if remote::has_value(&cache, key.as_bytes()).await {
         return Err(Problem::new(
             problem::NOT_A_COUNTER,
             "the key has a value, which cannot be incremented. To reset a counter, DELETE its key instead of storing 0",
