@@ -27,7 +27,7 @@ async fn beside_sign_outs(nodes: &[AuthMesh], issuer: &TestIssuer, what: &str, l
     };
     let coherence = async {
         loop {
-            assert!(nodes.iter().all(|node| node.coherence().is_coherent()), "{what}");
+            assert!(nodes.iter().all(|node| node.health().coherent), "{what}");
             sleep(POLL_INTERVAL).await;
         }
     };

@@ -93,6 +93,7 @@ async fn measure_interleaved(
                         .remove(format!("session-{n:08}"))
                         .await
                         .expect("the drop is committed")
+                        .is_committed()
                 );
             })
             .await;
