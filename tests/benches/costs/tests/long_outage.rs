@@ -108,8 +108,14 @@ impl Site {
     async fn invalidate_cached_values(&self) {
         for number in 0..CACHED {
             let cache = cache(self.nodes()[number % FIRST_NODES]);
-            assert_eq!(cache.remove(format!("removed-{number}")).await, Ok(true));
-            assert_eq!(cache.invalidate_tag(&format!("tagged-{number}")).await, Ok(true));
+            assert_eq!(
+                cache.remove(format!("removed-{number}")).await,
+                Ok(CommitState::Committed)
+            );
+            assert_eq!(
+                cache.invalidate_tag(&format!("tagged-{number}")).await,
+                Ok(CommitState::Committed)
+            );
         }
     }
 
@@ -168,7 +174,11 @@ async fn write(cache: Cache<usize>, number: usize) {
     assert!(outcome.committed, "write {number}");
     if number.is_multiple_of(WRITES_PER_TAG) {
         let tag = format!("list-{}", number / WRITES_PER_TAG % TAGS);
-        assert_eq!(cache.invalidate_tag(&tag).await, Ok(true), "write {number}");
+        assert_eq!(
+            cache.invalidate_tag(&tag).await,
+            Ok(CommitState::Committed),
+            "write {number}"
+        );
     }
 }
 

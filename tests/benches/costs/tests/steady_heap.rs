@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::proto::log_reader::LogReaderConfig;
-use authmesh_core::{Cache, CacheValue, Namespace, UpstreamRules, VerifyError};
+use authmesh_core::{Cache, CacheValue, CommitState, Namespace, UpstreamRules, VerifyError};
 use authmesh_testkit::{TestClock, TestIssuer, TestMesh};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use tokio::time::interval;
@@ -93,7 +93,7 @@ impl Site {
                     .unwrap()
                     .committed
             ),
-            1 => assert_eq!(cache.invalidate_tag(&tag).await, Ok(true)),
+            1 => assert_eq!(cache.invalidate_tag(&tag).await, Ok(CommitState::Committed)),
             _ => {}
         }
     }

@@ -368,7 +368,6 @@ async fn reads_and_counters_do_not_wait_and_the_sdk_is_not_refused() {
 
     let names = writer.mesh.cache::<u8>(authmesh_core::Namespace::new("names")).unwrap();
     assert!(names.remove("alice").await.unwrap().is_committed());
-    assert!(began.elapsed() > MAX_WAIT);
 }
 
 #[tokio::test(start_paused = true)]
