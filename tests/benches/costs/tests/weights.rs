@@ -65,7 +65,9 @@ async fn sizes_of_verdicts_match_the_allocated_bytes() {
     for (name, shape) in shapes {
         let (tokens, claims) = tokens(&issuer, shape);
         let builder = AuthMesh::builder().issuer(issuer.url(), issuer.source(), issuer.rules());
-        let mesh = builder.start().await.unwrap();
+        // As in a full cache, most rows are beyond the window of new rows, in which they take less memory.
+        let limit = 2 * (claims + TOKENS as u64 * MAX_OVERHEAD);
+        let mesh = builder.verdict_bytes(limit).start().await.unwrap();
         let verifier = mesh.verifier();
         // Allocate one-time costs before the measurement.
         verifier.verify(&tokens[0]).await.unwrap();
