@@ -26,7 +26,7 @@ use crate::base::telemetry::{Timer, Timing, attr_value, span};
 /// after this timeout.
 pub(crate) const COMMIT_WAIT: Duration = Duration::from_secs(2);
 
-/// Whether every coherent node is guaranteed to have a revocation within one lease.
+/// Whether every coherent node is guaranteed to have a revocation, or an invalidation, within one lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema), schemars(inline))]
