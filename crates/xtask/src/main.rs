@@ -135,14 +135,14 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments or a missing tool.
-    Chaos(Forwarded),
+    Chaos(ProgramArguments),
     /// Install, upgrade and roll back the chart on a real Kubernetes control plane. `--list` names the scenarios,
     /// `--help` the options.
     ///
     /// Needs Linux and root. If AUTHMESH_BIN is set, that binary is tested and nothing is compiled.
     ///
     /// Exit codes: 0 all passed, 1 a scenario failed, 2 invalid arguments or a missing program.
-    Kubernetes(Forwarded),
+    Kubernetes(ProgramArguments),
     /// Build the manual as a site with search: manual/site/index.html in the target directory.
     ///
     /// Exit codes: 0 built, 1 failed.
@@ -151,13 +151,13 @@ enum Command {
     /// options.
     ///
     /// Exit codes: 0 made, 1 failed.
-    Dist(Forwarded),
+    Dist(ProgramArguments),
 }
 
 // The arguments of a command that only starts another program.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
-struct Forwarded {
+struct ProgramArguments {
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
 
-use super::invalidate::{Invalidated, Invalidator};
+use super::invalidate::{InvalidationResult, Invalidator};
 use super::{WriteOptions, WriteOutcome};
 use crate::base::error::WriteError;
 use crate::cluster::pace::Turn;
@@ -151,7 +151,12 @@ impl SourceWriter {
         }
     }
 
-    fn invalidate(&self, tags: &[ScopeId], turn: Option<Turn>, goal: Delivery) -> BoxFuture<'static, Invalidated> {
+    fn invalidate(
+        &self,
+        tags: &[ScopeId],
+        turn: Option<Turn>,
+        goal: Delivery,
+    ) -> BoxFuture<'static, InvalidationResult> {
         let keys = self.names.iter().copied().map(InvalidationTarget::Entry);
         let targets = keys.chain(tags.iter().copied().map(InvalidationTarget::Tag));
         self.invalidator.start(targets.collect(), turn, goal)
@@ -185,7 +190,7 @@ impl SourceWriter {
     }
 }
 
-fn keep_turn(invalidated: Invalidated, turn: &mut Option<Turn>) -> Input {
+fn keep_turn(invalidated: InvalidationResult, turn: &mut Option<Turn>) -> Input {
     *turn = invalidated.turn;
     Input::Invalidated(invalidated.delivery)
 }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use super::invalidate::Invalidated;
+use super::invalidate::InvalidationResult;
 use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::CacheError;
@@ -57,7 +57,7 @@ impl CacheState {
         &self,
         name: EntryName,
         value: &PreparedValue,
-        mut invalidation: BoxFuture<'static, Invalidated>,
+        mut invalidation: BoxFuture<'static, InvalidationResult>,
     ) -> InsertOutcome {
         let node = &self.node;
         let mut machine = Insert::new(InsertConfig {

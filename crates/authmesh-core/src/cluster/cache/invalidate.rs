@@ -37,7 +37,7 @@ pub(super) struct Invalidator {
 }
 
 /// The result of a write's invalidations.
-pub(super) struct Invalidated {
+pub(super) struct InvalidationResult {
     pub(super) delivery: Delivery,
     /// Covers the rest of the write.
     pub(super) turn: Option<Turn>,
@@ -87,7 +87,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
         let shared = Arc::clone(&self.shared);
         let invalidation = self.invalidate(vec![InvalidationTarget::Tag(shared.namespace_tag)])?;
         let clear = async move {
-            let Invalidated { delivery, turn: _turn } = invalidation.await;
+            let InvalidationResult { delivery, turn: _turn } = invalidation.await;
             shared.clear_counters().await.then_some(delivery)
         };
         let delivery = self.shared.node.spawn_on_own_runtime(clear.in_current_span()).await;
@@ -121,7 +121,7 @@ impl<V> Cache<V> {
     pub(super) fn invalidate(
         &self,
         targets: Vec<InvalidationTarget>,
-    ) -> Result<BoxFuture<'static, Invalidated>, CacheError> {
+    ) -> Result<BoxFuture<'static, InvalidationResult>, CacheError> {
         let invalidator = self.invalidator().ok_or(CacheError::ShutDown)?;
         Ok(invalidator.start(targets, None, Delivery::InLog))
     }
@@ -143,7 +143,7 @@ impl Invalidator {
         mut targets: Vec<InvalidationTarget>,
         mut turn: Option<Turn>,
         goal: Delivery,
-    ) -> BoxFuture<'static, Invalidated> {
+    ) -> BoxFuture<'static, InvalidationResult> {
         let shared = Arc::clone(&self.shared);
         let node = &self.shared.node;
         let mut in_flight = InFlight::default();
@@ -179,7 +179,7 @@ impl Invalidator {
         };
         let task = node.spawn_on_own_runtime(submit_in_turns.in_current_span());
         Box::pin(async move {
-            task.await.unwrap_or(Invalidated {
+            task.await.unwrap_or(InvalidationResult {
                 delivery: Delivery::Unconfirmed,
                 turn: None,
             })
@@ -205,7 +205,7 @@ impl Invalidator {
 }
 
 impl InFlight {
-    async fn await_delivery(mut self, shared: Arc<CacheState>, goal: Delivery) -> Invalidated {
+    async fn await_delivery(mut self, shared: Arc<CacheState>, goal: Delivery) -> InvalidationResult {
         let deadline = Instant::now() + COMMIT_WAIT;
         let mut delivery = if self.is_incomplete {
             Delivery::Unconfirmed
@@ -216,7 +216,7 @@ impl InFlight {
             delivery = delivery.min(shared.node.await_delivery(statement, goal, deadline).await);
         }
         let turn = self.turns.pop();
-        Invalidated { delivery, turn }
+        InvalidationResult { delivery, turn }
     }
 }
 

@@ -46,7 +46,7 @@ pub enum FillError {
 
 /// Which nodes have a filled value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Filled {
+pub enum FillOutcome {
     /// All that share this node's L2.
     Stored,
     /// Only this node, because Redis is known to be down.
@@ -113,7 +113,7 @@ pub async fn fill_with_ticket<V>(
     key: &[u8],
     ticket: &[u8],
     value: CacheValue<V>,
-) -> Result<Filled, FillError>
+) -> Result<FillOutcome, FillError>
 where
     V: Serialize + DeserializeOwned + Send + Sync + 'static,
 {
@@ -139,7 +139,7 @@ impl CacheState {
         name: EntryName,
         ticket: &Ticket,
         value: &PreparedValue,
-    ) -> Result<Filled, FillError> {
+    ) -> Result<FillOutcome, FillError> {
         let node = &self.node;
         let version = self.history().version();
         let (lookup, counter) = tokio::join!(self.read_record(&name), node.l2.read_counter(self.counter_key(name)));
@@ -153,9 +153,9 @@ impl CacheState {
             let version = ticket.version_at(node.origin).ok_or(FillError::Refused)?;
             let is_kept = self.keep_in_l1(&name, version, value).is_current(&node.validity);
             let filled = if node.ports.has_log {
-                Filled::Local
+                FillOutcome::Local
             } else {
-                Filled::Stored
+                FillOutcome::Stored
             };
             return is_kept.then_some(filled).ok_or(FillError::Refused);
         }
@@ -183,7 +183,7 @@ impl CacheState {
         match fill.store(lookup, channels).await? {
             StoreReply::Stored => {
                 self.keep_in_l1(&name, version, value);
-                Ok(Filled::Stored)
+                Ok(FillOutcome::Stored)
             }
             StoreReply::Refused => Err(FillError::Refused),
             StoreReply::Failed => Err(FillError::Failed),

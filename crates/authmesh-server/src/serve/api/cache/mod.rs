@@ -8,7 +8,7 @@ mod request;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use authmesh_core::internal::remote::{self, FillError, Filled, Lookup, count_refusal};
+use authmesh_core::internal::remote::{self, FillError, FillOutcome, Lookup, count_refusal};
 use authmesh_core::internal::{InsertOutcome, insert_with_outcome, invalidate_tags};
 use authmesh_core::jose::base64url;
 use authmesh_core::jose::json::{DeserializeError, deserialize};
@@ -218,8 +218,8 @@ async fn write(
                 Ok(status.into_response())
             }
             Condition::Fill(ticket) => match remote::fill_with_ticket(&cache, key.as_bytes(), &ticket, entry).await {
-                Ok(Filled::Stored) => Ok(StatusCode::NO_CONTENT.into_response()),
-                Ok(Filled::Local) => Ok(stored_locally()),
+                Ok(FillOutcome::Stored) => Ok(StatusCode::NO_CONTENT.into_response()),
+                Ok(FillOutcome::Local) => Ok(stored_locally()),
                 Err(FillError::Refused) => Ok(StatusCode::PRECONDITION_FAILED.into_response()),
                 Err(FillError::InvalidTicket) => Err(invalid_ticket()),
                 Err(FillError::Failed) => Err(not_stored()),
