@@ -126,6 +126,7 @@ fn required_programs(bench: &str) -> &'static [&'static str] {
         // Python and pip are needed to install Envoy.
         "rivals" => &["setpriv", "redis-server", "redis-cli", "nginx", "python3", "pip3"],
         "packages" => &["setpriv", "redis-server", "python3", "node", "npm", "go"],
+        "interfaces" => &["setpriv", "redis-server", "postgres", "python3", "node", "go"],
         "tokens" => &["setpriv", "postgres"],
         _ => &[],
     }

@@ -9,7 +9,12 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result};
 
 /// The folders that `cargo xtask lint` checks. Their settings are in `tests/pyproject.toml`.
-const LINTED_FOLDERS: &[&str] = &["tests/support/tools", "tests/providers", "tests/kubernetes"];
+const LINTED_FOLDERS: &[&str] = &[
+    "tests/support/tools",
+    "tests/providers",
+    "tests/kubernetes",
+    "tests/benches/interfaces/clients",
+];
 
 /// A program that a suite runs.
 pub(crate) struct Binary {

@@ -19,10 +19,10 @@ fn the_package_for_node_and_its_examples_are_typed_and_free_of_lint() {
     run(tool("tsc").arg("-p").arg(&node).arg("--typeRoots").arg(types));
     run(tool("biome").args(["check", "--error-on-warnings"]).current_dir(&node));
 
-    let benchmark = root().join("tests/benches/packages/with-express.mjs");
+    let benchmarks = ["packages/with-express.mjs", "interfaces/clients/client.mjs"];
     run(tool("biome")
         .args(["check", "--error-on-warnings", "--config-path=."])
-        .arg(benchmark)
+        .args(benchmarks.map(|file| root().join("tests/benches").join(file)))
         .current_dir(&node));
 
     let mut tsc = tool("tsc");
@@ -72,6 +72,7 @@ fn the_go_modules_are_formatted_and_free_of_lint() {
     for module in [
         "clients/go",
         "docs/examples/go-grpc",
+        "tests/benches/interfaces/clients/go",
         "tests/benches/packages/go",
         "tests/e2e/fixtures/golang-jwt",
     ] {
