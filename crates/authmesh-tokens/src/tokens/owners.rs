@@ -170,8 +170,8 @@ impl Tokens {
                     break;
                 }
             }
-            for row in &tombstones {
-                store.insert(row).await?;
+            for chunk in tombstones.chunks(MAX_ROWS) {
+                store.insert_each(chunk).await?;
             }
             Ok(rows)
         };

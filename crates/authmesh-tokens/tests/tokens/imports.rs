@@ -152,6 +152,24 @@ async fn assert_keys_stay_revoked(store: SqlStore) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_queries_of_deleting_an_owner_do_not_grow_with_the_imported_keys() {
+    const KEYS: usize = 200;
+    let store = FaultyStore::default();
+    let setup = TokenCluster::on_table(1, Table::new(store.clone()).with_imported()).await;
+    let tokens = &setup.tokens[0];
+    let key = |n| ImportedKey::from_json(import_json(&format!("key-{n}"), "alice"));
+    let import = async || import_keys(tokens, (0..KEYS).map(key).collect()).await;
+    assert_eq!(import().await, vec![NEW; KEYS]);
+
+    store.calls.store(0, Ordering::SeqCst);
+    tokens.delete_owner("alice").await.unwrap();
+    let queries = store.calls.load(Ordering::SeqCst);
+    assert!(queries <= 10, "{queries}");
+    assert_eq!(import().await, vec![PRESENT; KEYS]);
+    setup.mesh.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn oldest_key_of_an_owner_with_more_than_a_page_stays_revoked() {
     let setup = TokenCluster::on_table(1, Table::new(MemoryStore::default()).with_imported()).await;
     let tokens = &setup.tokens[0];
