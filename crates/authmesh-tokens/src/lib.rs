@@ -83,7 +83,6 @@ pub mod internal {
     pub use crate::elsewhere::Elsewhere;
     pub use crate::record::SERVICE_SCOPE_PREFIX;
     pub use crate::store::PostgresUrl;
-    pub use crate::tokens::import_keys;
-    pub use crate::tokens::{Consumption, ImportOutcome, RemoteRecords, ScanReport};
+    pub use crate::tokens::{Consumption, ImportOutcome, RemoteRecords, ScanReport, import_keys, revoke_keys_again};
     pub use crate::value::{MAX_PREFIX_BYTES, is_valid_prefix};
 }

@@ -45,7 +45,7 @@ use crate::value::{TokenId, Value, ValueKind, digest, random};
 pub use import::{ImportOutcome, ImportedKey, import_keys};
 pub use keys::RotationOutcome;
 pub use links::Consumption;
-pub use restored::{EarlierRevocation, RestoreOutcome};
+pub use restored::{EarlierRevocation, RestoreOutcome, revoke_keys_again};
 pub use revoke::RevokeOutcome;
 pub use revoked::{RevocationTarget, ScanReport};
 pub use sign_out::RemoteRecords;

@@ -52,7 +52,7 @@ impl Tokens {
     }
 
     /// The part of [`Tokens::revoke_all`] that concerns records.
-    pub(super) async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
+    async fn revoke_kind(&self, owner: &str, kind: &str) -> Result<RevokeOutcome, Error> {
         check_owner(owner)?;
         check_kind(kind)?;
         if [LINK, CODE].contains(&kind) {

@@ -1,15 +1,21 @@
 //! Recovery after the table was restored from a backup. A restore revives the tokens that were revoked since then.
 
-use authmesh_core::{RevocationRequest, SigningKey, WholeIssuer};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use authmesh_core::{RevocationRequest, SigningKey, WholeIssuer, WriteOptions};
 use authmesh_proto::time::Unix;
 use tokio::time::Instant;
 
 use super::Tokens;
+use super::candidates::Selection;
+use super::revoke::audit_key_revocation;
 use super::unused::SCAN_TIME_LIMIT;
-use crate::cache::MAX_ROWS;
+use crate::cache::{MAX_OWNERS_PER_WRITE, MAX_ROWS};
 use crate::error::Error;
-use crate::new::check_owner;
+use crate::new::{DAY, check_owner};
 use crate::record::{API_KEY, SESSION, SIGNING_KEY};
+use crate::store::Row;
 use crate::value::TokenId;
 
 /// What [`Tokens::secure_after_restore`] did.
@@ -35,6 +41,39 @@ pub enum EarlierRevocation {
         /// When the keys were revoked, in seconds since 1970.
         at: Unix,
     },
+}
+
+impl EarlierRevocation {
+    /// `None` for an invalid owner, who has no keys. An error would stop the other revocations.
+    fn to_selection(&self) -> Option<Selection<'_>> {
+        match self {
+            Self::Key(id) => Some(Selection::Id(Some(*id))),
+            Self::Owner { owner, .. } => check_owner(owner).is_ok().then_some(Selection::Owner(owner)),
+        }
+    }
+
+    fn covers(&self, row: &Row) -> bool {
+        match self {
+            Self::Key(id) => row.id == *id,
+            Self::Owner { owner, at } => row.owner == *owner && row.created_at <= *at,
+        }
+    }
+}
+
+/// [`Tokens::revoke_again`] for each revocation, with a few queries for each 64 of them.
+///
+/// # Errors
+/// As [`Tokens::revoke`].
+pub async fn revoke_keys_again(tokens: &Tokens, revocations: &[EarlierRevocation]) -> Result<u64, Error> {
+    let mut count = 0;
+    for chunk in revocations.chunks(MAX_OWNERS_PER_WRITE) {
+        let chunk = chunk.to_vec();
+        let steps = |tokens: Tokens| async move { tokens.revoke_restored_keys(&chunk).await };
+        count += tokens
+            .run_to_end("repeated revocation of API keys", None, steps)
+            .await?;
+    }
+    Ok(count)
 }
 
 impl Tokens {
@@ -96,23 +135,35 @@ impl Tokens {
         let now = self.now();
         let mut links = 0;
         loop {
-            let rows = self.store().page(after, MAX_ROWS as u32).await?;
-            let is_last_page = rows.len() < MAX_ROWS;
-            for row in rows {
-                after = row.id;
-                if row.is_live(now) && ![API_KEY, SIGNING_KEY].contains(&&*row.kind) {
-                    let is_link_or_code = row.kind != SESSION;
-                    links += u64::from(self.set_ended_at(row).await? && is_link_or_code);
-                }
+            let mut rows = self.store().page(after, MAX_ROWS as u32).await?;
+            let next = rows.last().filter(|_| rows.len() >= MAX_ROWS).map(|row| row.id);
+            rows.retain(|row| row.is_live(now) && ![API_KEY, SIGNING_KEY].contains(&&*row.kind));
+            // Each chunk is one write, so a slow Redis exceeds the time limit by one write at most.
+            for chunk in rows.chunks(MAX_OWNERS_PER_WRITE) {
+                links += self.end_and_count_links(chunk).await?;
                 if started_at.elapsed() >= SCAN_TIME_LIMIT {
-                    let next = Some(after);
+                    let next = chunk.last().map(|row| row.id);
                     return Ok(RestoreOutcome { links, next });
                 }
             }
-            if is_last_page {
-                return Ok(RestoreOutcome { links, next: None });
+            match next {
+                Some(id) if started_at.elapsed() < SCAN_TIME_LIMIT => after = id,
+                _ => return Ok(RestoreOutcome { links, next }),
             }
         }
+    }
+
+    /// Returns how many links and codes this call has ended.
+    async fn end_and_count_links(&self, rows: &[Row]) -> Result<u64, Error> {
+        let links = Arc::new(AtomicU64::new(0));
+        let counter = Arc::clone(&links);
+        let count_links = move |ended: &[&Row], _| {
+            let count = ended.iter().filter(|row| row.kind != SESSION).count();
+            counter.fetch_add(count as u64, Ordering::SeqCst);
+        };
+        self.end_rows(WriteOptions::default(), rows.to_vec(), count_links)
+            .await?;
+        Ok(links.load(Ordering::SeqCst))
     }
 
     /// Repeats a revocation of API keys that the restore has undone. Returns how many of the keys were live.
@@ -121,33 +172,30 @@ impl Tokens {
     /// # Errors
     /// As [`Tokens::revoke`].
     pub async fn revoke_again(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
-        let ended = ended.clone();
-        self.run_to_end("repeated revocation of API keys", None, |tokens| async move {
-            tokens.revoke_restored_keys(&ended).await
-        })
-        .await
+        revoke_keys_again(self, std::slice::from_ref(ended)).await
     }
 
-    async fn revoke_restored_keys(&self, ended: &EarlierRevocation) -> Result<u64, Error> {
-        let store = self.store();
+    async fn revoke_restored_keys(&self, revocations: &[EarlierRevocation]) -> Result<u64, Error> {
         let now = self.now();
-        let rows = match ended {
-            EarlierRevocation::Key(id) => store.get(*id).await?.into_iter().collect(),
-            // Such an owner has no keys, and an error would stop the revocations after this one.
-            EarlierRevocation::Owner { owner, .. } if check_owner(owner).is_err() => Vec::new(),
-            EarlierRevocation::Owner { owner, at } => {
-                let rows = self.list_all(owner, Some(API_KEY)).await?;
-                // If the owner has no newer key, one revocation covers all keys.
-                if rows.iter().all(|row| row.created_at <= *at) {
-                    return Ok(self.revoke_kind(owner, API_KEY).await?.rows);
-                }
-                rows.into_iter().filter(|row| row.created_at <= *at).collect::<Vec<_>>()
-            }
-        };
+        let selections = Vec::from_iter(revocations.iter().filter_map(EarlierRevocation::to_selection));
+        let mut keys = self.read_candidates(&selections, None).await?.rows;
+        keys.retain(|row| {
+            // A cached verdict can outlive the end of its record by a day.
+            let has_just_ended = row.ended_at.is_some_and(|at| now < at.saturating_add(DAY.as_secs()));
+            let is_covered = revocations.iter().any(|revocation| revocation.covers(row));
+            row.kind == API_KEY && is_covered && (row.is_live(now) || has_just_ended)
+        });
+
+        let ids = Vec::from_iter(keys.iter().map(|key| (key.id, Some(API_KEY))));
+        self.revoke_in_mesh(ids).await?;
+        // Before the write, whose response may be lost.
         let mut count = 0;
-        for row in rows.into_iter().filter(|row| row.kind == API_KEY && row.is_live(now)) {
-            count += self.revoke_by_id(row.id).await?.rows;
+        for key in keys.iter().filter(|key| key.is_live(now)) {
+            audit_key_revocation(key.id, "its ID was revoked");
+            count += 1;
         }
+        let ended = self.end_rows(WriteOptions::default(), keys, |_, _| {}).await;
+        ended.map_err(Error::with_revocation_in_effect)?;
         Ok(count)
     }
 }

@@ -1,4 +1,4 @@
-//! Sign-outs of many users who have records.
+//! Sign-outs and restores of many users who have records.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -6,7 +6,8 @@ use std::time::Duration;
 use authmesh_core::Session;
 use authmesh_core::internal::sign_out::{RecordSelector, SignOutRequest, Wait};
 use authmesh_testkit::eventually;
-use authmesh_tokens::{NewToken, Row, Store as _, TokenId};
+use authmesh_tokens::internal::revoke_keys_again;
+use authmesh_tokens::{EarlierRevocation, NewToken, Row, Store as _, TokenId};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -180,4 +181,69 @@ async fn a_cancelled_list_still_revokes_the_keys_that_it_has_ended() {
     timeout(FAR * 7 / 2, sign_out).await.unwrap_err();
     assert!(site.has_ended(rows[0].id).await);
     eventually("the key is revoked", async || site.is_key_revoked_by_id(rows[0].id)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queries_of_a_restore_grow_by_chunks() {
+    const USERS: usize = 640;
+    let (site, _) = site_with_users(NEARBY, NewToken::link("reset", "template"), USERS).await;
+    site.stores[0].blocks_scans.store(false, Ordering::SeqCst);
+    site.stores[0].calls.store(0, Ordering::SeqCst);
+
+    let (mut links, mut after) = (0, None);
+    loop {
+        let outcome = site.tokens[0].secure_after_restore(after).await.unwrap();
+        (links, after) = (links + outcome.links, outcome.next);
+        if after.is_none() {
+            break;
+        }
+    }
+    assert_eq!(
+        links,
+        USERS as u64 + 1,
+        "the template counts, and the site's session does not"
+    );
+    assert_eq!(live_rows(&site).await, []);
+    // The others replace the signing keys.
+    let queries = site.stores[0].calls.load(Ordering::SeqCst);
+    assert!(queries <= USERS / 64 + 10, "{queries}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_restore_reports_its_progress_and_skips_no_row() {
+    let (site, _) = site_with_users(FAR, NewToken::link("reset", "template"), 200).await;
+    site.stores[0].blocks_scans.store(false, Ordering::SeqCst);
+    let mut after = site.tokens[0].secure_after_restore(None).await.unwrap().next;
+    assert_ne!(live_rows(&site).await, []);
+    while after.is_some() {
+        after = site.tokens[0].secure_after_restore(after).await.unwrap().next;
+    }
+    assert_eq!(live_rows(&site).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_queries_of_repeated_revocations_grow_by_chunks() {
+    const USERS: usize = 640;
+    let by_id: fn(&Row) -> _ = |row| EarlierRevocation::Key(row.id);
+    let by_owner: fn(&Row) -> _ = |row| EarlierRevocation::Owner {
+        owner: row.owner.clone(),
+        at: row.created_at,
+    };
+    for revocation in [by_id, by_owner] {
+        let (site, rows) = site_with_users(NEARBY, NewToken::api_key("template"), USERS).await;
+        let newer_key = site.tokens[0].create(NewToken::api_key("user-0")).await.unwrap();
+        let log = AuditLog::capture();
+        site.stores[0].calls.store(0, Ordering::SeqCst);
+
+        let mut revocations = Vec::from_iter(rows.iter().map(revocation));
+        revocations.insert(0, revocation(&rows[0]));
+        assert_eq!(revoke_keys_again(&site.tokens[0], &revocations).await, Ok(USERS as u64));
+        let queries = site.stores[0].calls.load(Ordering::SeqCst);
+        assert!(queries <= 2 * revocations.len().div_ceil(64), "{queries}");
+
+        assert!(rows.iter().all(|row| site.is_key_revoked_by_id(row.id)));
+        assert!(!site.is_key_revoked_by_id(newer_key.id));
+        assert_eq!(live_rows(&site).await.len(), 1);
+        assert_eq!(log.revoked_keys().len(), USERS);
+    }
 }

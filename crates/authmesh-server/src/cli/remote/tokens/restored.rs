@@ -16,8 +16,8 @@ use crate::cli::common::io::{Exit, Failure, Io};
 use crate::cli::common::text::{count, path_name};
 use crate::serve::parse_revoked_keys;
 
-/// Lines of the audit trail per request. The node may need a quarter of a second for each line.
-const MAX_BATCH_LINES: usize = 20;
+/// Lines of the audit trail per request. The node revokes this many together, and may need seconds for that.
+const MAX_BATCH_LINES: usize = 64;
 const MAX_LINE_BYTES: u64 = 1 << 20;
 const EXTRA_TIMEOUT: Duration = Duration::from_secs(10);
 

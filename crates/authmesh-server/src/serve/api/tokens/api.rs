@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use authmesh_core::AuthMesh;
-use authmesh_tokens::internal::{Consumption, ImportOutcome, SERVICE_SCOPE_PREFIX, import_keys};
+use authmesh_tokens::internal::{Consumption, ImportOutcome, SERVICE_SCOPE_PREFIX, import_keys, revoke_keys_again};
 use authmesh_tokens::{Error, ImportedKey, Record, Refusal, RevokeOutcome, RotationOutcome, TokenId, Tokens};
 use axum::extract::{FromRef, FromRequestParts, Query};
 use axum::{Extension, Json, Router};
@@ -527,10 +527,8 @@ async fn restore(
             after: None,
             trail: Some(lines),
         } => {
-            let mut api_keys = 0;
-            for key in lines.iter().filter_map(parse_revoked_keys) {
-                api_keys += tokens.revoke_again(&key).await?;
-            }
+            let revocations = Vec::from_iter(lines.iter().filter_map(parse_revoked_keys));
+            let api_keys = revoke_keys_again(&tokens, &revocations).await?;
             let subject = format!("{api_keys} API keys that a backup had revived");
             let response = RestoreResponse {
                 api_keys: Some(api_keys),
