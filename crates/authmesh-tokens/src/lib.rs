@@ -48,6 +48,7 @@ mod clock;
 mod elsewhere;
 mod error;
 mod failures;
+mod key_queries;
 mod metrics;
 mod new;
 mod record;

@@ -228,6 +228,10 @@ impl Store for TimedStore {
         self.timed("touch", self.inner.touch(id, used_at))
     }
 
+    fn touch_each<'a>(&'a self, ids: &'a [TokenId], used_at: Unix) -> BoxFuture<'a, Result<(), StoreError>> {
+        self.timed("touch", self.inner.touch_each(ids, used_at))
+    }
+
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         self.timed("sweep", self.inner.sweep(filter, limit))
     }

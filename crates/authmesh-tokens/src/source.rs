@@ -11,10 +11,11 @@ use authmesh_proto::time::Unix;
 use serde_json::{Value as Json, json};
 
 use crate::clock::TableClock;
+use crate::key_queries::KeyQueries;
 use crate::new::{DAY, HOUR};
 use crate::record::{API_KEY, RowData, Secret};
 use crate::signing::SigningKeys;
-use crate::store::{Row, Store, StoreError};
+use crate::store::{Row, StoreError};
 use crate::tokens::TokensHandle;
 use crate::value::{Brand, TokenId, ValueKind, api_key_id, constant_time_eq, digest};
 
@@ -24,7 +25,7 @@ const TOUCH_INTERVAL: Duration = HOUR;
 /// Answers introspection requests for API keys from the table.
 #[derive(Debug)]
 pub(crate) struct ApiKeys {
-    pub(crate) store: Arc<dyn Store>,
+    pub(crate) queries: KeyQueries,
     pub(crate) clock: Arc<TableClock>,
     /// The prefix with which this table's API keys and other tokens begin.
     pub(crate) brand: Brand,
@@ -60,14 +61,14 @@ impl ApiKeys {
     /// Finds the row of a token. Skips the database if the token has no known format.
     async fn find_row(&self, token: &str, digest: &[u8; 32]) -> Result<Option<Row>, StoreError> {
         let row = match api_key_id(token) {
-            Some(id) => self.store.get(id).await?,
+            Some(id) => self.queries.read(id).await?,
             None => None,
         };
         // A key that was imported from another authmesh table also parses, but its row's ID derives from its digest.
         // Only a key with this table's own prefix needs no second lookup.
         let has_own_prefix = token.starts_with(&self.brand.prefix(ValueKind::Key));
         match row {
-            None if self.accepts_imported && !has_own_prefix => self.store.get(imported_id(digest)).await,
+            None if self.accepts_imported && !has_own_prefix => self.queries.read(imported_id(digest)).await,
             row => Ok(row),
         }
     }
@@ -95,10 +96,7 @@ impl ApiKeys {
             tokio::spawn(tokens.remember_key_owner(row.id, row.owner.clone()));
         }
         if now.saturating_sub(row.used_at) >= TOUCH_INTERVAL.as_secs() {
-            let store = Arc::clone(&self.store);
-            let id = row.id;
-            // No caller waits for this write, and the next lookup retries it if it fails.
-            tokio::spawn(async move { drop(store.touch(id, now).await) });
+            self.queries.touch(row.id, now);
         }
         Ok(TokenState::Active(Box::new(self.to_active_token(row, now, issued_at))))
     }

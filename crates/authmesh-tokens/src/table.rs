@@ -15,6 +15,7 @@ use opentelemetry::metrics::Meter;
 use crate::clock::TableClock;
 use crate::error::Error;
 use crate::failures::Failures;
+use crate::key_queries::KeyQueries;
 use crate::metrics::{Metrics, TimedStore};
 use crate::new::HOUR;
 use crate::ring::Ring;
@@ -318,8 +319,12 @@ impl WithTokens for Builder {
                 upstream.soft_timeout = upstream.soft_timeout.min(timeout / 2);
             }
 
+            #[cfg(feature = "sql")]
+            let shares_reads = table.sql_store.is_some();
+            #[cfg(not(feature = "sql"))]
+            let shares_reads = false;
             let source = ApiKeys {
-                store: Arc::clone(&table.store),
+                queries: KeyQueries::new(Arc::clone(&table.store), shares_reads),
                 clock: Arc::clone(&table.clock),
                 brand: table.brand.clone(),
                 accepts_imported: table.accepts_imported,

@@ -105,6 +105,10 @@ async fn rows_are_kept_as_they_are(store: &dyn Store) -> Result<(), ConformanceE
     first.used_at = NOW + 7;
     let stored = store.get(first.id).await?;
     check(stored == Some(first.clone()), "touch changes only the time of use")?;
+    store.touch_each(&[random_id(NEVER)?, first.id], NOW + 8).await?;
+    first.used_at = NOW + 8;
+    let stored = store.get(first.id).await?;
+    check(stored == Some(first.clone()), "touch_each changes only the time of use")?;
     let max = Row {
         expires_at: NEVER,
         ended_at: Some(NOW),

@@ -208,6 +208,18 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Sets [`Row::used_at`], without changing the version.
     fn touch(&self, id: TokenId, used_at: Unix) -> BoxFuture<'_, Result<(), StoreError>>;
 
+    /// Like [`Store::touch`] for each ID, but may skip a row that is locked. Gets at most 1,000 IDs, and none twice.
+    ///
+    /// The default calls [`Store::touch`] for each ID. With one query instead, warming a cache costs the database less.
+    fn touch_each<'a>(&'a self, ids: &'a [TokenId], used_at: Unix) -> BoxFuture<'a, Result<(), StoreError>> {
+        Box::pin(async move {
+            for id in ids {
+                self.touch(*id, used_at).await?;
+            }
+            Ok(())
+        })
+    }
+
     /// Deletes at most `limit` rows, and returns how many. Several nodes may do so at once.
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>>;
 

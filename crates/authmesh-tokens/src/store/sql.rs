@@ -493,6 +493,10 @@ impl Store for SqlStore {
         run_statement!(self, touch(id, used_at), |(): &()| true)
     }
 
+    fn touch_each<'a>(&'a self, ids: &'a [TokenId], used_at: Unix) -> BoxFuture<'a, Result<(), StoreError>> {
+        run_statement!(self, touch_each(ids, used_at), |(): &()| true)
+    }
+
     fn sweep<'a>(&'a self, filter: Sweep<'a>, limit: u32) -> BoxFuture<'a, Result<u64, StoreError>> {
         run_statement!(self, sweep(filter, limit), |_: &u64| true)
     }

@@ -54,6 +54,13 @@ const SWAP: &str = "UPDATE authmesh_tokens \
     SET version = $2, expires_at = $3, used_at = $4, ended_at = $5, secret = $6, data = $7 \
     WHERE id = $1 AND version = $2 - 1";
 const TOUCH: &str = "UPDATE authmesh_tokens SET used_at = $2 WHERE id = $1";
+/// Waits for no lock, because it would meanwhile hold those of other rows, and delay their revocation.
+const TOUCH_EACH_POSTGRES: &str = "UPDATE authmesh_tokens SET used_at = $2 \
+    WHERE id IN (SELECT id FROM authmesh_tokens WHERE id = ANY($1) FOR NO KEY UPDATE SKIP LOCKED)";
+/// `$1` is a blob as in [`END_EACH_SQLITE`].
+const TOUCH_EACH_SQLITE: &str = "WITH RECURSIVE offsets(at) AS (\
+        SELECT 1 UNION ALL SELECT at + 16 FROM offsets WHERE at + 16 <= length($1)) \
+    UPDATE authmesh_tokens SET used_at = $2 WHERE id IN (SELECT substr($1, at, 16) FROM offsets)";
 
 /// Sets `ended_at` on an owner's valid tokens of kind `$2` or `$3`. `ended_at` is when a token was revoked or consumed.
 /// Rows are locked in key order, so that two callers cannot deadlock. A join is 20 % faster than `id IN (..)`.
@@ -104,6 +111,7 @@ pub(super) trait Statements {
     fn end<'a>(&'a mut self, owner: &'a str, kinds: [&'a str; 2], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
     fn end_each<'a>(&'a mut self, rows: &'a [Row], now: Unix) -> SqlFuture<'a, Vec<TokenId>>;
     fn touch(&mut self, id: TokenId, used_at: Unix) -> SqlFuture<'_, ()>;
+    fn touch_each<'a>(&'a mut self, ids: &'a [TokenId], used_at: Unix) -> SqlFuture<'a, ()>;
     fn sweep<'a>(&'a mut self, filter: Sweep<'a>, limit: u32) -> SqlFuture<'a, u64>;
     fn now(&mut self) -> SqlFuture<'_, i64>;
     fn latest_migration(&mut self) -> SqlFuture<'_, Option<i64>>;
@@ -162,7 +170,7 @@ macro_rules! statements {
     (
         $session:ty, $row:ty, |$this:ident| $connection:expr, $named:expr,
         $get_each:expr, $list_each:expr, $encode_owners:expr,
-        $end:expr, $end_each:expr, $encode_ids:expr, $now:literal, $writers:expr,
+        $end:expr, $end_each:expr, $touch_each:expr, $encode_ids:expr, $now:literal, $writers:expr,
         $sweep_expired:expr, $sweep_ended:expr, $sweep_owner:expr
     ) => {
         impl Statements for $session {
@@ -283,6 +291,14 @@ macro_rules! statements {
                 Box::pin(async move { query.execute($connection).await.map(drop) })
             }
 
+            fn touch_each<'a>(&'a mut self, ids: &'a [TokenId], used_at: Unix) -> SqlFuture<'a, ()> {
+                let $this = self;
+                let query = prepare($touch_each, $named)
+                    .bind($encode_ids(ids.iter().copied()))
+                    .bind(used_at.cast_signed());
+                Box::pin(async move { query.execute($connection).await.map(drop) })
+            }
+
             fn sweep<'a>(&'a mut self, filter: Sweep<'a>, limit: u32) -> SqlFuture<'a, u64> {
                 let $this = self;
                 let limit = i64::from(limit);
@@ -358,6 +374,7 @@ statements!(
     Vec::from,
     END_POSTGRES,
     END_EACH_POSTGRES,
+    TOUCH_EACH_POSTGRES,
     id_array,
     "SELECT extract(epoch FROM clock_timestamp())::bigint",
     LIST_OTHER_WRITERS,
@@ -375,6 +392,7 @@ statements!(
     json_array,
     END_SQLITE,
     END_EACH_SQLITE,
+    TOUCH_EACH_SQLITE,
     id_blob,
     "SELECT unixepoch()",
     "SELECT NULL",

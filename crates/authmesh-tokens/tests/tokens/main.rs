@@ -10,6 +10,8 @@ mod bad_input;
 mod bulk;
 mod clocks;
 #[cfg(feature = "sql")]
+mod concurrent_keys;
+#[cfg(feature = "sql")]
 mod connections;
 mod counts;
 mod crashes;
