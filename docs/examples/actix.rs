@@ -1,6 +1,6 @@
 //! An actix-web service protected by authmesh: one middleware, and extractors that declare what each handler requires.
 //!
-//! `cargo run -p authmesh-examples --example actix`. The guide is `docs/rust/actix-and-tonic.md`.
+//! `cargo run -p authmesh-examples --example actix`. The guide is `docs/rust/sdk.md`.
 
 use std::time::Duration;
 

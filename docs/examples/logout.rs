@@ -1,6 +1,6 @@
 //! Sign out this device, all other devices, or a session that the identity provider ends (back-channel logout).
 //!
-//! `cargo run -p authmesh-examples --example logout`. The guide is `docs/sign-out/from-a-service.md`.
+//! `cargo run -p authmesh-examples --example logout`. The guide is `docs/sign-out/revoke.md`.
 
 use authmesh::axum::Auth;
 use authmesh::prelude::*;

@@ -1,7 +1,7 @@
 //! Accepts tokens of several issuers: some configured by name, others learned from a template, such as a provider's
 //! tenants.
 //!
-//! `cargo run -p authmesh-examples --example many_issuers`. The guide is `docs/rust/configure.md`.
+//! `cargo run -p authmesh-examples --example many_issuers`. The guide is `docs/rust/sdk.md`.
 
 use authmesh::axum::Auth;
 use authmesh::ports::{UpstreamError, UpstreamFault};

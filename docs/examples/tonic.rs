@@ -1,7 +1,7 @@
 //! A gRPC service protected by authmesh, with the same layer as for HTTP. Refusals are gRPC statuses, and streams end
 //! with their token.
 //!
-//! `cargo run -p authmesh-examples --example tonic`: it serves and then calls itself. The guide is `docs/rust/actix-and-tonic.md`.
+//! `cargo run -p authmesh-examples --example tonic`: it serves and then calls itself. The guide is `docs/rust/sdk.md`.
 
 use std::time::Duration;
 

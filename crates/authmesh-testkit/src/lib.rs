@@ -48,7 +48,8 @@
 //! | [`forge`] | forged tokens |
 //! | [`eventually`], [`with_deadline`] | waiting with a deadline |
 //!
-//! Not for production: the key ring is not secret, and errors panic. See `docs/rust/testing.md`.
+//! Not for production: the key ring is not secret, and errors panic. The kit uses no sockets or TLS, runs no real
+//! Redis failovers, and does not suit benchmarks. See `docs/rust/sdk.md`.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 // A panic fails the test, which is the right way to report an error here.

@@ -38,6 +38,24 @@
 //!
 //! All HTTP interfaces of authmesh use this crate, so they behave alike. With `default-features = false`, it depends on
 //! neither a framework nor tower.
+//!
+//! # Differences from the client libraries
+//!
+//! axum and actix-web pass the behavior tests of the client libraries, with these intended differences:
+//!
+//! | topic | a client library | the SDK |
+//! | --- | --- | --- |
+//! | event streams | The middleware ends them. | The handler passes them through a `Watch`. |
+//! | shutdown | Streamed responses get their grace period. | `begin_shutdown` starts the grace period, and `shutdown` ends it. |
+//! | a cleared cache | It ends the responses that are in their grace period. | It ends no stream. |
+//! | a malformed header | 401 | 400 |
+//! | the challenge for a missing token | `Bearer` | `Bearer realm="authmesh"` |
+//! | a new token at an isolated service | 503 | The service verifies it, and applies `when_blind`. |
+//! | signing the caller out | The call takes claims. | The call takes the verified `Auth`. |
+//! | revoking by an ID | The issuer is optional if the node has only one. | The issuer is required. |
+//! | revoking an expired token | The call succeeds. | `revoke` returns `RevokeError::Token`. |
+//! | bound tokens | They are rejected. | They pass with their proof. |
+//! | access to the cluster | The service has its own secret. | The service holds the key ring. |
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 

@@ -2,6 +2,10 @@
 //! results are only compared with those of a verification that bypasses the cache.
 //!
 //! [`Guard::cache_fraction`](crate::Guard::cache_fraction) and [`Guard::shadow`](crate::Guard::shadow) use it.
+//!
+//! A request that bypasses the cache is still checked against the revocations, and does not count as a miss. With
+//! opaque tokens, it calls the provider. A revocation between the two checks of shadow mode counts as
+//! `would_have_passed`.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! A custom key store, and its test with a real PostgreSQL. `docs/rust/configure.md` explains such stores.
+//! A custom key store, and its test with a real PostgreSQL. `Builder::publish_keys` explains such stores.
 
 use std::sync::Arc;
 use std::time::Duration;

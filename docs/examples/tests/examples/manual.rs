@@ -1,4 +1,5 @@
-//! The Rust code of the manual, so that it compiles. A test compares both.
+//! The Rust code of the manual, and further snippets that it links to, so that they compile. A test compares this code
+//! with the pages.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -460,5 +461,5 @@ fn rust_code_of_the_manual_is_compiled() {
             checked += 1;
         }
     }
-    assert!(checked > 20, "only {checked} blocks were found");
+    assert!(checked > 15, "only {checked} blocks were found");
 }

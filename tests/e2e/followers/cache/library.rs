@@ -42,7 +42,7 @@ impl Library {
     }
 }
 
-/// `docs/reference/rust-sdk.md` must list every difference in behavior that depends on this.
+/// The crate documentation of `authmesh-tower` must list every difference in behavior that depends on this.
 pub(super) fn is_sdk(service: &Service) -> bool {
     RUST_FRAMEWORKS.contains(&service.name)
 }

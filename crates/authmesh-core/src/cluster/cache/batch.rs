@@ -30,6 +30,9 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<Option<T>> {
     /// it omits or spells differently is cached as `None`, without tags. `load` runs again for further keys, and for
     /// keys that another caller has failed to load.
     ///
+    /// Single-flight, `stale_for` and `load_timeout` apply to each key. The batch and each call of `load` get a span.
+    /// The spans of single keys have the level `trace`.
+    ///
     /// ```
     /// # use authmesh_core as authmesh;
     /// # async fn select(ids: Vec<&'static str>) -> std::io::Result<Vec<(&'static str, String)>> { Ok(Vec::new()) }

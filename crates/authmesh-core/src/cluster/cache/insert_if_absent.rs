@@ -27,6 +27,11 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// when the nodes flush L2 after an outage. It goes to Redis even with [`Namespace::l2`](super::Namespace::l2) off,
     /// and reads then do not find it.
     ///
+    /// If the value may be served stale, its key becomes free up to 2 s after its lifetime. The call fails while the
+    /// node knows of an invalidation of the key that has not reached Redis. In a Redis Cluster, it also fails while the
+    /// shard with the log of the namespace or of a tag is down. `Undecided` can occur for a day after such a tag or the
+    /// namespace was invalidated, and lasts until the value expires or is invalidated again.
+    ///
     /// # Errors
     /// When the value cannot be encoded, is too large or has too many tags, or when Redis is unavailable.
     /// [`CacheError::Undecided`] if the node cannot tell whether the key's value was invalidated.

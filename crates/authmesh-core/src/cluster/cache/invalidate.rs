@@ -72,6 +72,10 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// The cluster remembers the tag for about a day. Beyond [the limit](crate::Builder::max_revocations) of such tags,
     /// a new tag invalidates all entries of the namespace.
     ///
+    /// During that day, a node uses a tagged value from L2 only if it remembers all log entries since the value was
+    /// loaded. A new node remembers the last 512 entries of each of the 64 logs, and a running node the last 1,024. A
+    /// write adds two entries for each key, so at 10 writes a second a new node remembers about 27 minutes.
+    ///
     /// # Errors
     /// When the node is shutting down.
     pub async fn invalidate_tag(&self, tag: &str) -> Result<CommitState, CacheError> {

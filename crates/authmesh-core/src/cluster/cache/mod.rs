@@ -129,6 +129,17 @@ impl<V> From<V> for CacheValue<V> {
 /// Any number of writes may run at once. They wait for their turn while the node or Redis is busy, so that sign-outs
 /// never queue behind them.
 ///
+/// A write or an invalidation then waits up to 2 s for its commit. While Redis is unavailable, it waits only for the
+/// other nodes with gossip, and is reported as not committed without gossip. An invalidation that reaches Redis later
+/// also removes a value that was stored in the meantime. Cache invalidations do not count toward the revocation limit.
+///
+/// A call to L2 times out after 250 ms. Reads then skip L2 in that channel until a later call succeeds, so one shard
+/// that hangs does not block the others. A node that is behind the log waits up to 250 ms to catch up before it uses
+/// L2.
+///
+/// L2 stores the end of a lifetime in whole seconds, so other nodes can load a value again up to 2 s early. A value
+/// expires late only if the nodes' clocks differ.
+///
 /// Read through the cache, and change the source inside [`Cache::write`]:
 ///
 /// ```

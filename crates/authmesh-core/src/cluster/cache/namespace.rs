@@ -87,6 +87,11 @@ impl Namespace {
     /// An invalidated value is never served, and a blind node serves no stale values. Together with the lifetime, this
     /// is at most 24 h.
     ///
+    /// Only `get_or_load` and its variants return stale values. After one reader has waited, later readers get the
+    /// stale value at once, unless the key was idle for over 10 s. While loads fail, the cluster retries about once a
+    /// second, or each node does if the value is not in L2. Failures never extend this time. A new node gets stale
+    /// values from L2.
+    ///
     /// **Every error of the loader means "unavailable".** Return a value, such as `Ok(None)`, for a deleted row.
     #[must_use]
     pub fn stale_for(mut self, stale_for: Duration) -> Self {
@@ -100,6 +105,9 @@ impl Namespace {
     ///
     /// Without a timeout, a new caller adds a load after 10 s, then after 20 s more, and so on. The first value serves
     /// all callers, and the other loaders are dropped. Other nodes start their own load after 10 s.
+    ///
+    /// A read that first waits for another node can take twice the timeout. If the loading node dies, the others take
+    /// over within 1 s.
     #[must_use]
     pub fn load_timeout(mut self, timeout: Duration) -> Self {
         self.load_timeout = Some(timeout);

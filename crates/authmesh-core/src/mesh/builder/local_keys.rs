@@ -18,6 +18,8 @@ impl Builder {
     /// The node checks the file for changes every 5 s. Once a key is removed, its tokens are rejected. A missing or
     /// empty file has no keys. While the file is unusable in another way, the node keeps its keys and reports the
     /// problem `file_unusable`. [`Builder::start`] fails unless the file has a usable key.
+    ///
+    /// For keys in memory, pass [`FixedKeys`](crate::memory::FixedKeys) to [`Builder::issuer`].
     pub fn public_key_file(self, issuer: impl Into<String>, path: impl Into<PathBuf>, rules: Rules) -> Self {
         let issuer = issuer.into();
         let files = KeyFiles {

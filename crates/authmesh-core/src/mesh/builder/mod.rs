@@ -343,7 +343,11 @@ impl Builder {
     /// cannot learn the issuer now, it returns [`VerifyError::CouldNotAsk`](crate::VerifyError::CouldNotAsk).
     ///
     /// Policies and [`Builder::logout`] refer to a template by its pattern. An individually configured issuer takes
-    /// precedence over a template. Default: none. See `docs/rust/configure.md`.
+    /// precedence over a template. Default: none.
+    ///
+    /// List the allowed tenants with [`IssuerTemplate::allow`] if you can. Otherwise, tokens with made-up tenants can
+    /// delay the first request of a new tenant. The templates of `authmesh::oidc` reach only public addresses and use
+    /// no HTTP proxy, so configure an issuer on a private network individually.
     pub fn issuer_template(
         mut self,
         template: impl Into<IssuerTemplate>,
@@ -360,6 +364,9 @@ impl Builder {
     /// Adds an issuer whose provider validates the tokens, by introspection or any other call. `issuer` is the value of
     /// `iss`, or any name if its tokens have none. The node asks the provider about each JWS with that `iss`, and about
     /// opaque tokens if the rules accept them. See `docs/providers/opaque-tokens.md`.
+    ///
+    /// `Provider::introspection` and `Provider::userinfo` in `authmesh::oidc` create a `source`. A stream stays open if
+    /// only the provider revokes its token.
     pub fn upstream(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
         self.verifier.upstreams.push((issuer.into(), source, rules));
         self
@@ -371,7 +378,7 @@ impl Builder {
     /// verifier's [`max_age`](crate::Verifier::max_age).
     ///
     /// Start with [`UpstreamRules::recheck_every`]. The fields `tokens` and `stale_for` have no effect. Default: no
-    /// rechecks. See `docs/sign-out/recheck.md`.
+    /// rechecks. See `docs/sign-out/at-the-provider.md`.
     pub fn recheck(mut self, issuer: impl Into<String>, source: Arc<dyn TokenSource>, rules: UpstreamRules) -> Self {
         self.verifier.rechecks.insert(issuer.into(), (source, rules));
         self
@@ -533,6 +540,7 @@ impl Builder {
     ///
     /// The Redis adapter is such a store, [`MemoryKeys`](crate::memory::MemoryKeys) another, and you can write one.
     /// Protect the store: anyone who can write to it can add a key, and its readers then accept forged tokens.
+    /// Nodes never verify a token with a key from the store.
     pub fn publish_keys(mut self, store: Arc<dyn KeyStore>) -> Self {
         self.key_store = Some(store);
         self

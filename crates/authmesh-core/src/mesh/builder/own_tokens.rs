@@ -18,6 +18,9 @@ use crate::verify::policy::{OwnRules, Rules};
 /// [`Builder::own_tokens`].
 ///
 /// Secrets and key files stay on their node. A node that has a secret could sign tokens, so prefer a key pair.
+///
+/// Other nodes see only a keyed digest of these keys. A secret verifies only HS256, HS384 and HS512. No other key, DPoP
+/// proof or logout token uses those algorithms.
 #[derive(Debug, Clone)]
 #[must_use]
 pub struct OwnTokens {
@@ -131,6 +134,9 @@ impl Builder {
     /// Every token needs a user and a time of issue. IDs may be integers. A [`Verdict`](crate::Verdict) has the
     /// completed claims: `iss`, `aud` and `iat` are filled in, and `sub` and `sid` are the IDs of the user and the
     /// session, as strings. See `docs/sign-out/own-tokens.md`.
+    ///
+    /// If another claim replaces `sub` or `sid`, the node does not start with a name for the replaced claim, such as
+    /// `username=/sub`.
     pub fn own_tokens(self, name: impl Into<String>, tokens: OwnTokens, mut rules: Rules) -> Self {
         let name: String = name.into();
         let audiences = rules.audiences().unwrap_or_default();

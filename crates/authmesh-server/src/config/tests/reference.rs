@@ -230,7 +230,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "24h",
     ),
     (
-        "docs/rust/migrate.md",
+        "docs/rust/sdk.md",
         "a lifetime over 24 h",
         "issuers[].max_token_lifetime",
         "24h",
