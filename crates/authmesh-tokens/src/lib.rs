@@ -39,6 +39,14 @@
 //!
 //! Nothing that is stored in the table or in Redis can be used as a token. Revocations go to all nodes first, then to
 //! the database. See `docs/token-records.md`.
+//!
+//! Statements run at `READ COMMITTED`, whatever the database's default. Only `consume_in` uses the level of your
+//! transaction. Behind a pooler, each statement takes four round trips instead of one.
+//!
+//! A sign-out waits up to 2 s for the database, and a list gets that time for each 64 sign-outs. If the cutoff's second
+//! has passed by then, the node revokes the sessions' target again, and each API key by its ID. It paces these
+//! revocations for up to 8 s, and waits for them with a deadline of their own. In a bulk sign-out, they count toward
+//! its rate.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 

@@ -43,6 +43,9 @@ impl Tokens {
     /// Right after a revocation of its user, a token without a session is dated up to 1 s ahead. The call fails if
     /// that is not enough, so prefer [`Tokens::wait_and_sign`] there.
     ///
+    /// A second sign-out in the same second misses such a token if its node has neither signed nor seen it.
+    /// `revoke_all`, `consume` and `consume_code` avoid this case by waiting for up to 5 s after their revocation.
+    ///
     /// # Errors
     /// [`Error::Invalid`] if this process has no key ring, a claim is reserved, or this node would reject the token's
     /// claims or size. [`Error::Unavailable`] before the signing keys are first read, briefly after the current key is

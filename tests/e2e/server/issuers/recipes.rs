@@ -71,7 +71,7 @@ async fn introspection_requires_the_audience_and_names_the_setting() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recheck_needs_no_audience_in_the_response() {
     let idp = MockProvider::start().await;
-    let recipe = RecipeNode::start("docs/sign-out/recheck.md", "recheck = ", &idp.issuer()).await;
+    let recipe = RecipeNode::start("docs/sign-out/at-the-provider.md", "recheck = ", &idp.issuer()).await;
     let token = idp.token_with(json!({ "iat": now() - 60 }));
     idp.activate(&token, json!({}));
 

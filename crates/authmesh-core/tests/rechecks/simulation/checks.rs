@@ -1,4 +1,4 @@
-//! Checks every request of a history against the promises of `docs/sign-out/recheck.md`.
+//! Checks every request of a history against the promises of `docs/sign-out/at-the-provider.md`.
 
 use std::time::Duration;
 

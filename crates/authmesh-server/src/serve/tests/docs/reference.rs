@@ -127,7 +127,7 @@ fn reference_of_the_admin_api_is_up_to_date() {
     let mut sections = "## Admin API\n\nThe admin API is for operators, and for services that sign users out. It \
                         listens on `admin.listen`. Authenticate with the admin token (`admin.token_file` or \
                         `AUTHMESH_ADMIN_TOKEN`) or with [an operator's \
-                        credential](../run/monitoring.md#operators-and-roles). [Revoke tokens](../sign-out/revoke.md) \
+                        credential](../run/monitoring.md#operators-and-roles). [Sign users out](../sign-out/revoke.md) \
                         shows a complete request.\n\nEach endpoint below lists the minimum role that it requires. A field \
                         that begins with `?` is a query parameter, and the others belong in the JSON body. [The OpenAPI \
                         document](admin-api.json) describes all endpoints, fields and responses.\n\n"
