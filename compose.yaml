@@ -1,4 +1,4 @@
-# The tutorial in containers (docs/start/redis-outage.md): docker compose up --build --detach --wait
+# The tutorial in containers (docs/start/quickstart.md): docker compose up --build --detach --wait
 #
 # All of them share the network of nginx, so every address is that of the tutorial, and only port 8080 is published. The login
 # server gives a token to everyone who asks: not for production.

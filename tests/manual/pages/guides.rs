@@ -1,13 +1,10 @@
 //! Pages for a certain situation: a framework, containers, an emergency.
 
 use authmesh_manual_tests::Reader;
-use authmesh_test_support::manual::{block, blocks, service};
+use authmesh_test_support::manual::{block, service};
 use authmesh_test_support::tools;
 
-use super::{PRINT_STATUSES, assert_order};
-
-/// Makes the reader's folder a project next to the clone.
-const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
+use super::{BESIDE_THE_CLONE, PRINT_STATUSES, PYTHON, assert_order};
 
 #[tokio::test]
 async fn one_node_signs_a_user_out() {
@@ -26,12 +23,6 @@ async fn one_node_signs_a_user_out() {
     assert_order(&printed, &steps);
     assert_order(&printed, &files);
 }
-
-/// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
-const PYTHON: &str = r#"
-export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem
-pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --no-deps --target "$PYTHONPATH" "$2"; }
-uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 #[tokio::test]
 async fn an_application_signs_out_its_own_tokens() {
@@ -106,36 +97,6 @@ async fn npm_installs_the_package_from_a_clone() {
         .printed()
         .await;
     assert!(printed.ends_with("function\n"), "{printed}");
-}
-
-/// `docker` without an engine: the containers of the tutorial are programs on the reader's machine.
-const COMPOSE: &str = r#"
-docker() {
-  case "$*" in
-    "compose up "*) eval "$("$PYTHON" "$REPOSITORY/tests/manual/machine/compose.py" "$REPOSITORY")" ;;
-    "compose exec authmesh bash") ;;
-    *) echo "unknown command: docker $*"; return 1 ;;
-  esac
-}"#;
-
-#[tokio::test]
-async fn compose_starts_what_the_tutorial_needs() {
-    let page = "docs/start/redis-outage.md";
-    let mut reader = Reader::new("compose_starts_what_the_tutorial_needs")
-        .run(COMPOSE)
-        .follow(page);
-    // What follows in the shell of the container.
-    let all = blocks(page);
-    let first = all.iter().position(|block| block.text.starts_with("curl ")).unwrap();
-    let commands = all.iter().skip(first).filter(|block| block.language == "sh");
-    for block in commands.take_while(|block| !block.text.starts_with("redis-server")) {
-        reader = reader.run(&block.text);
-    }
-    let printed = reader.printed().await;
-    assert_order(
-        &printed,
-        &["hello, alice", "committed", "401\n401\n401\n", "hello, bob"],
-    );
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ mod keycloak;
 mod kubernetes;
 mod revocation_lists;
 mod services;
+mod start;
 mod webhooks;
 
 use authmesh_manual_tests::Reader;
@@ -18,6 +19,15 @@ use authmesh_test_support::tools;
 /// Prints the status of a request without a token, and of one with a token.
 const PRINT_STATUSES: &str = "status http://127.0.0.1:8400/verify
 status -H \"Authorization: Bearer $(token)\" http://127.0.0.1:8400/verify";
+
+/// Makes the reader's folder a project next to the clone.
+const BESIDE_THE_CLONE: &str = r#"ln -s "$REPOSITORY" ../authmesh"#;
+
+/// The tests' Python already has the libraries from PyPI, so `pip` installs only the package.
+const PYTHON: &str = r#"
+export PYTHONPATH=$WORLD/site SSL_CERT_FILE=$WORLD/authority.pem
+pip() { "$PYTHON" -m pip "$1" --quiet --no-build-isolation --no-index --no-deps --target "$PYTHONPATH" "$2"; }
+uvicorn() { "$PYTHON" -m uvicorn "$@"; }"#;
 
 /// Checks that a text has these parts in this order.
 #[track_caller]
@@ -46,40 +56,16 @@ async fn readme_signs_a_user_out_on_three_nodes() {
         .printed()
         .await;
     assert_order(
-        &printed.replace('\r', ""),
+        &printed,
         &[
             "3 nodes",
-            &block("README.md", "HTTP/1.1 200 OK").text,
+            &block("README.md", "sign-out: 200").text,
             "pasting",
             "200 OK",
             r#""state":"committed""#,
             "401 Unauthorized",
         ],
     );
-}
-
-#[tokio::test]
-async fn quickstart_signs_a_user_out_with_and_without_redis() {
-    let quickstart = "docs/start/quickstart.md";
-    let outage = "docs/start/redis-outage.md";
-    let printed = Reader::new("quickstart_signs_a_user_out_with_and_without_redis")
-        .follow(quickstart)
-        .follow(outage)
-        .printed()
-        .await;
-    let shown = |page, part| block(page, part).text;
-    let steps = [
-        "401 Unauthorized",
-        &shown(quickstart, "hello, alice"),
-        "committed",
-        "401 Unauthorized",
-        "hello, alice",
-        &shown(outage, "committed"),
-        &shown(outage, "401\n"),
-        "hello, bob",
-        "401 Unauthorized",
-    ];
-    assert_order(&printed, &steps);
 }
 
 #[tokio::test]
