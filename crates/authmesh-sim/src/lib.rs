@@ -2,7 +2,8 @@
 //!
 //! The simulation has up to 1,000 nodes that run the real state machines of [`authmesh_proto`], a model of Redis
 //! Cluster and its network links, and clocks that drift, jump and stop. One event queue in virtual time replaces
-//! threads, sleeps and the real clock. The same seed gives the same trace. ¶
+//! threads, sleeps and the real clock. The same seed gives the same trace.
+//!
 //! - A *host* is a simulated machine, which runs one node at a time.
 //! - A *defect* is a bug that is injected on purpose, to show that the checker notices it.
 //! - An *excuse* is a documented limitation that explains a failed check, so that the simulation still passes.
