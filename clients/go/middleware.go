@@ -29,6 +29,9 @@ type Verifier interface {
 //
 // An aborted response must not look complete. If an outer middleware hides the connection from
 // [http.ResponseController], this one therefore panics with [http.ErrAbortHandler] when the handler has returned.
+// Middleware that recovers from panics must pass that error on, and must not flush the response. With HTTP/1.0, the
+// response can still look complete if a write was waiting for a slow client, or if the listener does not return plain
+// TCP or TLS connections.
 //
 // It panics if an option is invalid, or if two options contradict each other.
 func RequireToken(verifier Verifier, options ...Option) func(http.Handler) http.Handler {

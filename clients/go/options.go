@@ -136,6 +136,7 @@ func ResourceMetadata(url string) Option {
 
 // StreamGrace sets for how long [RequireToken] lets an event stream continue after its token has expired or the mesh
 // was closed. It does not apply to GET and HEAD, whose clients can reconnect. A revocation still aborts the stream.
+// The first revocation by a claim aborts it if the token has that claim, because only a node can compare the value.
 // Default: 5 minutes.
 func StreamGrace(d time.Duration) Option {
 	return func(p policy.Policy) policy.Policy {

@@ -18,6 +18,7 @@ type refreshQueue struct {
 // VerifyRefreshToken returns the claims of a refresh token that this service has signed, if it meets the issuer's
 // refresh_rules. Sign the new token first, and send it only if this call passes.
 // Every call goes to a node, and no [BlindPolicy] applies.
+// You can pass the claims to a sign-out. Do not copy them into a new token, because the node adds "iss" and "aud".
 //
 // The error wraps a [Reason]. The call fails if the token is invalid, revoked or an access token, and if no coherent
 // node responds.

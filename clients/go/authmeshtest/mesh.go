@@ -31,6 +31,9 @@ func invalid(code string) error {
 
 // A Mesh accepts the tokens that it has issued, until they are revoked or expire. It is safe for concurrent use.
 // The zero value is ready to use. Set the fields before the first call.
+//
+// A sign-out with claims that lack "iss" assumes your application's issuer, and fails if the fake has issued a token
+// for another one. That does not apply once the fake has issued a token without "iss". The fake does not check omits.
 type Mesh struct {
 	// WhenBlind is like the field of [authmesh.Config].
 	WhenBlind authmesh.BlindPolicy

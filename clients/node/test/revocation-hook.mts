@@ -1,4 +1,5 @@
-// The manual's recipe for express-jwt.
+// The manual's recipe for express-jwt. No node sees the token, so the hook rejects refresh tokens itself. It adds the
+// issuer's `url` as `iss`, which these tokens omit.
 
 import { findToken, type Mesh, Refused } from 'authmesh';
 import { expressjwt } from 'express-jwt';

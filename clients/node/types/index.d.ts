@@ -67,7 +67,11 @@ export interface Options {
   cacheSize?: number;
 }
 
-/** Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. */
+/**
+ * Verifies the signature, expiry, issuer and audience. Returns the claims, and throws if the token is invalid. If your
+ * JWT library hides network errors, throw `new Refused('unavailable')` yourself. A `ReferenceError` reaches the
+ * framework. An event stream treats the token as expired 30 s after its `exp`.
+ */
 export type Verify = (token: string) => object | Promise<object>;
 
 /** To require no scopes, roles or claims, omit the option. Setting it to `undefined` is an error. */
@@ -212,6 +216,7 @@ export class Mesh {
    * Resolves to the claims of a refresh token that this service has signed, if it meets the issuer's `refresh_rules`.
    * Sign the new token first, and send it only if this call passes.
    * Every call goes to a node, and `whenBlind` does not apply.
+   * You can pass the claims to a sign-out. Do not copy them into a new token, because the node adds `iss` and `aud`.
    * Rejects with `Refused` if the token is invalid, revoked or an access token, or if no coherent node responds.
    */
   verifyRefreshToken(token: string | null | undefined): Promise<Readonly<Claims>>;
@@ -229,12 +234,23 @@ export class Mesh {
   signOut(target: SignOutTarget): Promise<Receipt>;
   /**
    * Returns a signal that is aborted with `Refused` when the token is revoked, expires or becomes invalid, or when the
-   * mesh is closed. An outage does not abort it. `options.signal` aborts it too, with its own reason.
+   * mesh is closed. An outage does not abort it. `options.signal` aborts it too, with its own reason. While a token is
+   * watched, the middleware waits 2 s before it ends any of this process's event streams with that token.
    */
   watch(token: string, options?: WatchOptions): AbortSignal;
   /**
-   * Throws `Refused` if a verified token is revoked, or if that cannot be known. If the token has `cnf`, the caller must
-   * have checked the proof of possession.
+   * Throws `Refused` if a verified token is revoked, or if that cannot be known. These rules also apply to the result
+   * of a `verify` or `fallback` function:
+   *
+   * - The claims need `iss`. If your tokens omit it, add the issuer's `url`.
+   * - With `[issuers.own]`, they also need `iat` and the user's ID, as a string or an integer. Copy an
+   *   `issued_at_claim` to `iat`. If the issuer names a `subject`, the ID must be in that claim.
+   * - An `iat` over 5 minutes in the future is invalid, and so is an ID that is too long to revoke.
+   * - Other IDs that the claims lack come from the token's payload. If you replace a claim, a revocation of either
+   *   value applies. Only `iss`, `iat` and `exp` count exactly as you pass them.
+   *
+   * A function's result is rejected if it has `cnf`. `check` accepts that claim, so the caller must have checked the
+   * proof of possession.
    */
   check(token: string, claims: object, whenBlind?: WhenBlind): void;
   status(): Status;
@@ -319,5 +335,8 @@ export interface GuardOptions extends VerifyOptions, TokenOptions {
   verify?: Verify;
 }
 
-/** Follows the revocations of a cluster, at the address of a node or a load balancer, or at a list of addresses. */
+/**
+ * Follows the revocations of a cluster, at the address of a node or a load balancer, or at a list of addresses.
+ * Tools that instrument or mock `node:http` also see the calls to the nodes, whose bodies contain tokens.
+ */
 export function follow(addresses: string | URL | readonly (string | URL)[], options: Options): Mesh;

@@ -10,7 +10,7 @@ export interface AuthmeshModuleOptions extends Omit<Options, 'client'> {
   url: string | URL | readonly (string | URL)[] | undefined;
   /** The name of this service in `server.followers`. */
   client: string | undefined;
-  /** Defaults for every handler, such as `cookie`. */
+  /** Defaults for every handler, such as `cookie`. With a cookie, check the `Origin` of all WebSockets yourself. */
   guard?: Omit<GuardOptions, 'optional' | 'scopes' | 'rolesAll' | 'rolesAny' | 'claims' | 'claimsAll'>;
   /** Finds the token in the `@Payload()` or the `@Ctx()` of a microservice's message. Without it, no message has one. */
   messageToken?: (data: Untyped, context: Untyped) => string | undefined;
@@ -37,7 +37,8 @@ export class AuthmeshModule {
 
 /**
  * The guard of `AuthmeshModule`, which must be imported too. List it as an `APP_GUARD` before one of your own that
- * reads `request.claims`. A request is still checked only once.
+ * reads `request.claims`. A request is still checked only once. A guard in `@UseGuards` or `useGlobalGuards` always
+ * runs after it.
  */
 export class AuthmeshGuard {
   constructor(mesh: AdapterMesh, options?: Pick<AuthmeshModuleOptions, 'guard' | 'messageToken'>);
@@ -50,7 +51,13 @@ export class AuthmeshGuard {
  */
 export function Public(): ClassDecorator & MethodDecorator;
 
-/** Requires a token that meets the options. The requirements of a method add to those of its class. */
+/**
+ * Requires a token that meets the options. The requirements of a method add to those of its class, and a subclass
+ * inherits them. A gateway needs its own decorator, even if it extends a public one.
+ *
+ * A rejected message causes a `WsException` in a gateway, which NestJS 11 does not send to a ws client. In a
+ * microservice, it causes an `RpcException` with `statusCode` and gRPC's `code`.
+ */
 export function RequireToken(options?: GuardOptions): ClassDecorator & MethodDecorator;
 
 /** Passes the caller's claims to a handler, or one of them. The value is undefined if no token was checked. */
@@ -73,6 +80,7 @@ export interface Guard {
 
 /**
  * A guard for HTTP routes that needs no module, and ignores `@Public()`. It sets `request.claims`, or throws
- * NestJS's exception for 401, 403 or 503, whose `cause` is the `Refused`.
+ * NestJS's exception for 401, 403 or 503, whose `cause` is the `Refused`. On Fastify, the Express middleware cannot
+ * replace it.
  */
 export function requireToken(mesh: AdapterMesh, options?: GuardOptions): Guard;

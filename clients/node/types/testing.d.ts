@@ -37,7 +37,13 @@ export interface FakeOptions {
   ownTokens?: OwnTokens;
 }
 
-/** A mesh for unit tests. It needs no node. `verify` accepts the tokens of `issue`, and `check` any string. */
+/**
+ * A mesh for unit tests. It needs no node. `verify` accepts the tokens of `issue`, and `check` any string.
+ *
+ * A test that freezes the clock must advance it by a second between a user's sign-out and their next sign-in.
+ * A sign-out with claims that lack `iss` assumes your application's issuer, and fails if the fake has issued a token
+ * for another one. Neither applies once the fake has issued a token without `iss`. The fake does not check `omits`.
+ */
 export class FakeMesh implements Mesh {
   constructor(options?: FakeOptions);
   readonly coherent: boolean;

@@ -19,7 +19,10 @@ _MAX_TOKEN_LIFETIME = 7 * 24 * 3600
 
 @dataclass(frozen=True)
 class OwnTokens:
-    """The settings of an issuer with `[issuers.own]`. Name its `subject` and `session` in the fake's `named_claims`."""
+    """The settings of an issuer with `[issuers.own]`. Name its `subject` and `session` in the fake's `named_claims`.
+
+    The fake does not check `omits`.
+    """
 
     #: The issuer's `url`.
     issuer: str

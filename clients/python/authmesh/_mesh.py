@@ -76,6 +76,9 @@ class Mesh(MeshProtocol):
     """A token cache and a cluster's revocations. Threads, event loops and forked workers can share it.
 
     `follow` creates it. As a context manager, it closes itself at the end of the block.
+
+    A fork waits up to 3 s for a name lookup or a TLS call that the mesh has begun. The exit of a process waits as long
+    for TLS calls. In uWSGI without `enable-threads`, the first request after an idle period waits for a node.
     """
 
     def __init__(
@@ -217,6 +220,7 @@ class Mesh(MeshProtocol):
 
         Sign the new token first, and send it only if this call passes.
         Every call goes to a node, and `when_blind` does not apply.
+        You can pass the claims to a sign-out. Do not copy them into a new token, because the node adds `iss` and `aud`.
 
         Raises:
             Refused: The token is invalid, revoked or an access token, or no coherent node responds.
@@ -310,7 +314,8 @@ class Mesh(MeshProtocol):
     def watch(self, token: str | bytes) -> Watch:
         """Watches the token of a stream until it is revoked, expires or is rejected. Use it in a `with` block.
 
-        An outage does not end a watch, so authenticate the request first.
+        An outage does not end a watch, so authenticate the request first. While a token is watched, the middleware
+        waits 2 s before it ends any of this worker's event streams with that token.
         """
         return self._watch_response(token, {}, is_own=False, grace=0)
 
@@ -322,7 +327,17 @@ class Mesh(MeshProtocol):
     def check(self, token: str | bytes, claims: Mapping[str, Any], when_blind: str | None = None) -> None:
         """Raises `Refused` if a verified token is revoked, or if that cannot be known.
 
-        If the token has `cnf`, the caller must have checked the proof of possession.
+        These rules also apply to the result of a `verify` or `fallback` function:
+
+        - The claims need `iss`. If your tokens omit it, add the issuer's `url`.
+        - With `[issuers.own]`, they also need `iat` and the user's ID, as a string or an integer. Copy an
+          `issued_at_claim` to `iat`. If the issuer names a `subject`, the ID must be in that claim.
+        - An `iat` over 5 minutes in the future is invalid, and so is an ID that is too long to revoke.
+        - Other IDs that the claims lack come from the token's payload. If you replace a claim, a revocation of either
+          value applies. Only `iss`, `iat` and `exp` count exactly as you pass them.
+
+        A function's result is rejected if it has `cnf`. `check` accepts that claim, so the caller must have checked the
+        proof of possession.
         """
         max_blind_time = self._max_blind_time if when_blind is None else parse_when_blind(when_blind)
         check_claims(claims)

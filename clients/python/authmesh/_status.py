@@ -9,7 +9,7 @@ from datetime import datetime
 
 @dataclass(frozen=True)
 class Status:
-    """The state of a mesh, for health checks."""
+    """The state of a mesh in one process, for health checks. The counters start at 0 after a fork."""
 
     #: Whether the revocations have arrived. They stay in memory during an outage.
     loaded: bool

@@ -29,7 +29,8 @@ class AuthmeshMiddleware:
     """Puts the claims of the request's token into `scope["authmesh.claims"]`, or responds with 401, 403 or 503.
 
     If the token of a new WebSocket is rejected, the ASGI server responds with 403. An event stream ends when its token
-    is revoked or expires (see `stream_grace`). So does a WebSocket, unless you pass `verify`.
+    is revoked or expires (see `stream_grace`). So does a WebSocket, unless you pass `verify`. A revocation closes a
+    WebSocket with code 1008, or 3000 in Daphne.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and

@@ -44,7 +44,11 @@ class AuthmeshMiddleware:
     """Puts the claims of the request's token into `request.claims`, or responds with 401, 403 or 503.
 
     A request with a valid token needs no CSRF token, unless a cookie holds the token or `ENFORCE_CSRF` is set. An event
-    stream ends when its token is revoked or expires (see `stream_grace`).
+    stream ends when its token is revoked or expires (see `stream_grace`). Under ASGI, that raises `CancelledError` or
+    `RequestAborted`, and uvicorn logs an error.
+
+    A cache that runs before `require_token` or REST framework stores no response to a token, because it would serve it
+    without their checks. Nor does the per-site cache with `OPTIONAL`.
     """
 
     sync_capable = async_capable = True

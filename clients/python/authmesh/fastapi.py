@@ -45,9 +45,11 @@ def require_token(
 ) -> Callable[..., Awaitable[Optional[Claims]]]:
     """Returns a dependency that provides the claims of the request's token, or responds with 401, 403 or 503.
 
-    In `Security(dependency, scopes=[...])`, the token must have those scopes as well as `scopes`.
+    In `Security(dependency, scopes=[...])`, the token must have those scopes as well as `scopes`. If your own
+    dependency calls this one directly, pass its `SecurityScopes` as the second argument.
 
-    The dependencies of one request share a verification, unless a later one is stricter.
+    The dependencies of one request share a verification, unless a later one is stricter, a revocation has arrived, or
+    1 s has passed.
 
     It checks a WebSocket or an event stream only when it opens. To close it later, use the middleware of
     `authmesh.asgi`, or await `mesh.until_revoked`.

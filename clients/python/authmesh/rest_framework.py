@@ -52,7 +52,11 @@ class TokenUser:
 
 
 class AuthmeshAuthentication(BaseAuthentication):
-    """Puts the claims into `request.auth`. A request without a token is left to the view's permissions."""
+    """Puts the claims into `request.auth`. A request without a token is left to the view's permissions.
+
+    With `IsAuthenticated` as the default permission, the middleware is needed only to close event streams.
+    drf-spectacular's schema gets a bearer scheme named `authmesh`.
+    """
 
     def get_user(self, claims: Claims) -> Any:
         """Returns `request.user`. Override this to load one of your own users.
@@ -96,7 +100,11 @@ class AuthmeshAuthentication(BaseAuthentication):
 
 
 def has_token(**options: Unpack[Options]) -> Any:
-    """Returns a permission class that requires a token, with these scopes and claims as well as the setting's."""
+    """Returns a permission class that requires a token, with these scopes and claims as well as the setting's.
+
+    It checks the claims that a test passes to `force_authenticate` as `token`. The middleware and `require_token` do
+    not see those claims.
+    """
     rules = ViewOptions(options)
 
     class HasToken(BasePermission):

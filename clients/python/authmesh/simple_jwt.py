@@ -1,6 +1,9 @@
 """Tokens, serializers and middleware that add authmesh to Simple JWT's own checks. They read the setting `AUTHMESH`.
 
 To combine a class with your own subclass, inherit from yours first.
+
+For sliding tokens, change the issuer's claim rule to `/token_type=access or /token_type=sliding`. In `SIMPLE_JWT`, add
+`SlidingToken` to `AUTH_TOKEN_CLASSES`, and name `TokenRefreshSlidingSerializer` in `SLIDING_TOKEN_REFRESH_SERIALIZER`.
 """
 
 # The serializers have no docstrings, because drf-spectacular would publish them in the project's schema.

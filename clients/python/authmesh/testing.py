@@ -57,6 +57,10 @@ class _Watched(NamedTuple):
 class FakeMesh(_Base):
     """A mesh that needs no node. `verify` accepts the tokens from `issue`, and `check` accepts any string.
 
+    A test that freezes the clock must advance it by a second between a user's sign-out and their next sign-in.
+    A sign-out with claims that lack `iss` assumes your application's issuer, and fails if the fake has issued a token
+    for another one. Neither applies once the fake has issued a token without `iss`.
+
     Args:
         when_blind: As for `follow`.
         named_claims: The issuer's named claims, as JSON pointers. For Keycloak: `{"roles": "/realm_access/roles"}`.

@@ -26,6 +26,9 @@ class AuthmeshMiddleware:
     """Puts the claims of the request's token into `environ["authmesh.claims"]`, or responds with 401, 403 or 503.
 
     After its token is revoked or has expired (see `stream_grace`), an event stream is cut in place of its next chunk.
+    So send a comment line every few seconds. uWSGI logs a traceback then, and a test client gets
+    `ConnectionResetError`. A cut response can look complete with `wsgiref` and Django's `runserver`, and on a Unix
+    socket with uWSGI or HTTP/1.0.
 
     Args:
         verify: Verifies tokens instead of a node: the signature, expiry, issuer and audience. Returns the claims, and

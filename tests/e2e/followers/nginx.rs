@@ -10,7 +10,7 @@ use authmesh_test_support::tools;
 
 /// The manual's configuration, with this name for the upstream and these addresses.
 pub(super) fn layer(name: &str, listen: &str, servers: [SocketAddr; 2]) -> String {
-    block("docs/services/outages.md", "max_fails")
+    block("docs/services/libraries.md", "max_fails")
         .text
         .replace("authmesh_stream", name)
         .replace("listen 8400", &format!("listen {listen}"))

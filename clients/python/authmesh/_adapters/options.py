@@ -20,6 +20,8 @@ _QUOTABLE_URL = re.compile(r"https?://[!#-\[\]-~]+")
 class Options(TypedDict, total=False):
     """The keyword arguments of every adapter.
 
+    To require nothing, omit the option. Scopes, roles and claims cannot be combined with `optional`.
+
     Attributes:
         scopes: The token must have all of these OAuth scopes.
         roles_all: The claim `roles` must have all of these values.
@@ -28,12 +30,16 @@ class Options(TypedDict, total=False):
         claims_all: Each of these claims must have all of the given values.
         max_age: The maximum age of a cached result, in seconds. With 0, every request goes to a node.
         when_blind: What to do while revocations may be missing. Default: the value that was passed to `follow`.
-        fallback: Like the argument `verify`, but it runs only if no node responds.
+        fallback: Like the argument `verify`, but it runs only if no node responds. If your JWT library hides network
+            errors, raise `Refused("unavailable")` yourself. `NameError` and `ImportError` reach the framework.
         cookie: The name of a cookie that may hold the token. The service must then prevent cross-site requests.
+            Each response gets `Cookie` and `Authorization` in its `Vary` header.
         websocket_subprotocol: Whether a WebSocket may offer its token after the subprotocol `bearer`.
         resource_metadata: A URL for `WWW-Authenticate`, at which MCP clients learn where to get a token (RFC 9728).
         stream_grace: For how many seconds an event stream may continue after its token has expired or the mesh was
-            closed, unless it responds to GET or HEAD. A revocation still ends it. Default: 300.
+            closed, unless it responds to GET or HEAD. A revocation still ends it. Default: 300. If several adapters
+            guard a response, the shortest grace applies. A token that only your own function has verified expires 30 s
+            after its `exp`.
     """
 
     scopes: Collection[str]

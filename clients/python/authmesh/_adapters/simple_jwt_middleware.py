@@ -33,7 +33,15 @@ class Unavailable(_Rejection):
 class SignOutMiddleware(MiddlewareMixin):
     """Keeps a signed-out token from views and cached pages, and ends its event streams.
 
-    It authenticates nobody. A missing, expired or invalid token is left to the application.
+    It authenticates nobody. A missing, expired or invalid token is left to the application. The response is 401
+    for a signed-out token, and 503 if no node can tell. dj-rest-auth's cookie counts at views that have
+    `JWTCookieAuthentication`.
+
+    Some views get the request without its token instead, so that the user can sign in again:
+
+    - In both cases: a view with empty `authentication_classes`, and dj-rest-auth's views with `AllowAny`, except its
+      logout.
+    - If the token is signed out: dj-rest-auth's logout, and any view with `AllowAny` if the token is in the cookie.
     """
 
     def __init__(self, get_response: Any) -> None:
