@@ -24,7 +24,7 @@ sys.path.append(str(Path(OWN_TOKENS_SCRIPT[1]).parent))
 
 import own_tokens
 
-GUIDE = "../providers/clerk.md"
+GUIDE = "../providers/webhooks.md"
 ISSUER = "https://clerk.example.com"
 APP, ADMIN = "https://app.example.com", "https://admin.example.com"
 SECRET_KEY = "sk_test_only-for-this-test"

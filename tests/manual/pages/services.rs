@@ -42,8 +42,7 @@ fn assert_shown(page: &str, part: &str, answer: &str) {
 #[tokio::test]
 async fn mcp_clients_read_the_metadata_without_a_token() {
     let page = "docs/proxies/forward-auth.md";
-    let nginx = "docs/proxies/nginx.md";
-    let location = block(nginx, "oauth-protected-resource").text;
+    let location = block(page, "oauth-protected-resource").text;
     let printed = Reader::new("mcp_clients_read_the_metadata_without_a_token")
         .run(ISSUER)
         .run(&configuration(page, "resource = "))
@@ -84,7 +83,7 @@ async fn services_in_any_language_check_tokens_over_http() {
 
 #[tokio::test]
 async fn nginx_passes_the_certificates_of_clients() {
-    let page = "docs/providers/bound-tokens.md";
+    let page = "docs/proxies/forward-auth.md";
     let header = block(page, "X-Client-Cert $").text;
     let service = service();
     let printed = Reader::new("nginx_passes_the_certificates_of_clients")

@@ -43,7 +43,7 @@ def test_tokens_of_both_keys_are_accepted_after_a_rotation(realm: Realm, cluster
 
 
 def test_dpop_token_needs_its_proof(realm: Realm, sandbox: Sandbox) -> None:
-    origins = read_config("providers/bound-tokens.md", "origins")["possession"]["origins"]
+    origins = read_config("proxies/forward-auth.md", "origins")["possession"]["origins"]
     node = Node(sandbox, realm.read_guide(sandbox) | {"possession": {"origins": origins}}).start()
     key = ProofKey()
     token = Browser(realm, realm.add_user(), key).sign_in().token

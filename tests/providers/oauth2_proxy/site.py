@@ -1,4 +1,4 @@
-"""Runs oauth2-proxy, nginx and a service as in docs/proxies/oauth2-proxy.md."""
+"""Runs oauth2-proxy, nginx and a service as in docs/proxies/others.md."""
 
 import secrets
 
@@ -10,7 +10,7 @@ from harness.web import Certificates
 from keycloak.realm import Realm
 from keycloak.server import SECRET
 
-PAGE = "proxies/oauth2-proxy.md"
+PAGE = "proxies/others.md"
 
 # The service responds with the user's ID. The API is protected as in the Keycloak guide, in the same nginx.
 NGINX_CONFIG = """

@@ -97,7 +97,10 @@ fn describe(name: &str) -> String {
         ("`audience`", preset.audience_description().to_owned()),
         ("optional parameters", list(optional.collect())),
         ("tokens must have", list(exact.collect())),
-        ("[claim rules](token-checks.md#claim-rules)", list(rules.collect())),
+        (
+            "[claim rules](../providers/overview.md#claim-rules)",
+            list(rules.collect()),
+        ),
         ("named claims", list(claims.collect())),
         ("why these checks", preset.rationale().to_owned()),
         ("the provider's own verifier", verifier),

@@ -23,7 +23,7 @@
 //!
 //! Each node accepts a proof once, for at most [`DpopRules::window`]. Nodes do not share the used proofs, but with
 //! [`DpopRules::require_nonce`] a replay on another node is limited to the lifetime of a nonce. See
-//! `docs/providers/bound-tokens.md`.
+//! `docs/proxies/forward-auth.md`.
 
 mod certificate;
 mod check;

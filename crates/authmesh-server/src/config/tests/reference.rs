@@ -248,7 +248,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "5m",
     ),
     (
-        "docs/providers/bound-tokens.md",
+        "docs/proxies/forward-auth.md",
         "valid for 60 s (`window`)",
         "possession.window",
         "60s",
