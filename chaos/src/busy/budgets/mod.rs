@@ -1,5 +1,5 @@
-//! What a fault may cost. [`PastFault::allows`] follows `docs/guarantees.md` and `docs/reference/outages.md`, so change
-//! them together.
+//! What a fault may cost. [`PastFault::allows`] follows `docs/guarantees.md` and `docs/outages.md`, so change them
+//! together.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -21,8 +21,7 @@ pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 
 /// in docs/design/protocol/keys.md.
 pub(super) const RECOVERED_WITHIN: Nanos = nanos(POLICY.backoff_ceiling) / 8 * 9 + MAX_CALLER_WAIT;
 
-/// How long a JWKS may be used after its fetch. Source: "24 h (`keys.max_trust_age`)" in docs/guarantees.md, and "Every
-/// node trusts the JWKS for up to `max_trust_age`" in docs/design/protocol/keys.md.
+/// How long a JWKS may be used after its fetch. Source: "24 h (`keys.max_trust_age`)" in docs/outages.md.
 pub(super) const MAX_TRUST_AGE: Nanos = nanos(POLICY.max_trust_age) + nanos(MAX_SKEW);
 
 /// How long other nodes may accept a withdrawn key after `authmesh warm`: the one refresh that the announcement of the

@@ -242,7 +242,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "5m",
     ),
     (
-        "docs/guarantees.md",
+        "docs/outages.md",
         "for 5 more minutes (`stale_for`)",
         "issuers[].upstream.stale_for",
         "5m",
@@ -254,7 +254,7 @@ const STATED_DEFAULTS: &[(&str, &str, &str, &str)] = &[
         "60s",
     ),
     (
-        "docs/guarantees.md",
+        "docs/outages.md",
         "(stale-serve) for 24 h (`keys.max_trust_age`)",
         "issuers[].keys.max_trust_age",
         "24h",
