@@ -240,11 +240,12 @@ fn values_appear_in_the_configuration() {
 }
 
 #[test]
-fn chart_schema_and_settings_match_the_program() {
+fn schema_settings_and_values_page_are_up_to_date() {
     let rendered = rendered();
     for (name, wanted) in [
         ("values.schema.json", &rendered.schema),
         ("files/settings.json", &rendered.settings),
+        ("VALUES.md", &rendered.values_page),
     ] {
         let path = crate::rendering::directory().join(name);
         if std::env::var_os("AUTHMESH_BLESS").is_some() {

@@ -43,6 +43,8 @@ pub(crate) struct RenderResults {
     pub(crate) schema: String,
     /// Expected content of `files/settings.json`.
     pub(crate) settings: String,
+    /// Expected content of `VALUES.md`.
+    pub(crate) values_page: String,
     /// `values.yaml`.
     pub(crate) values: Value,
     /// The manifests in `docs/snippets` and in the chart's examples, by file name.

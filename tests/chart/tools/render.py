@@ -17,8 +17,8 @@ Does this in one process, because loading the schemas is slow. Reads one JSON ob
 and prints one with `shapes` (manifests by example: `helm3`, `helm4` and `offline`), `variants`, `invalid`, `unknown`
 (kinds without a schema), `judged` (number of validated manifests), `found` (number of errors for each of `broken`), `refusals`
 (errors of both Helms for each of `bad`, or null), `settings_refused` (error of Helm 4 and the configuration for the node, for each
-of `settings`), `beside` (manifests or the error for each of `running`), `lint`, `schema` and `settings` (expected content of the
-generated files), `values` (the defaults), and `manifests` (by file name).
+of `settings`), `beside` (manifests or the error for each of `running`), `lint`, `schema`, `settings` and `values_page` (expected
+content of the generated files), `values` (the defaults), and `manifests` (by file name).
 """
 
 import copy
@@ -38,6 +38,7 @@ from kubernetes_validate import utils as kubernetes
 
 import cluster
 import schema as values_schema
+import values_page
 
 RELEASE, NAMESPACE = "orders", "prod"
 CUSTOM = Path(__file__).parent / "crds"
@@ -250,6 +251,7 @@ def main():
     program = values_schema.described(order["authmesh"])
     answer["schema"] = values_schema.schema(program, order["chart"])
     answer["settings"] = values_schema.settings(program)
+    answer["values_page"] = values_page.page(order["chart"])
     json.dump(answer, sys.stdout)
 
 
