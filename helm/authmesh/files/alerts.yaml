@@ -1,5 +1,5 @@
 # The alerts. prometheusrule.yaml renders this file as a template; quoted text inside double braces is passed on to Prometheus.
-# Each alert has a runbook section in docs/reference/alerts.md and test cases in alerts_test.yaml.
+# Each alert has a runbook section in docs/run/monitoring.md and test cases in alerts_test.yaml.
 
 - alert: AuthmeshAllNodesDown
   severity: critical

@@ -31,7 +31,7 @@ spec:
             {{- if $rule.runbookUrl }}
             runbook_url: {{ printf "%s#%s" $rule.runbookUrl (lower .alert) }}
             {{- else }}
-            runbook: {{ printf "docs/reference/alerts.md#%s" (lower .alert) }}
+            runbook: {{ printf "docs/run/monitoring.md#%s" (lower .alert) }}
             {{- end }}
         {{- end }}
         {{- end }}

@@ -1,3 +1,4 @@
+# Expected: The node reports within 4 s that it is blind. The other nodes keep serving.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -18,6 +19,7 @@ spec:
       namespaces: [auth]
       labelSelectors: {app.kubernetes.io/name: authmesh}
 ---
+# Expected: No running node is declared dead. A revocation reaches every node within 5 s.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -40,6 +42,7 @@ spec:
       labelSelectors: {app.kubernetes.io/component: node}
 ---
 # Put your identity provider's host name here.
+# Expected: Nodes keep verifying tokens with the cached signing keys.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: DNSChaos
 metadata:

@@ -1,3 +1,4 @@
+# Expected: No request fails, as long as Redis is available.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -12,6 +13,7 @@ spec:
     namespaces: [auth]
     labelSelectors: {app.kubernetes.io/component: node}
 ---
+# Expected: The starved node does not remove healthy nodes from the cluster.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: StressChaos
 metadata:
@@ -27,6 +29,7 @@ spec:
     namespaces: [auth]
     labelSelectors: {app.kubernetes.io/component: node}
 ---
+# Expected: That node treats tokens as expired up to 5 min early. No node accepts an expired token.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: TimeChaos
 metadata:

@@ -1,3 +1,4 @@
+# Expected: No request fails. Nodes are blind for less time than the failover takes.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: PodChaos
 metadata:
@@ -14,6 +15,7 @@ spec:
     labelSelectors: {app.kubernetes.io/component: valkey, statefulset.kubernetes.io/pod-name: authmesh-valkey-0}
 ---
 # Packets are dropped in one direction only: connections stay open, but no responses arrive.
+# Expected: The same as for valkey-primary-killed.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:
@@ -31,6 +33,7 @@ spec:
     namespaces: [auth]
     labelSelectors: {app.kubernetes.io/component: valkey}
 ---
+# Expected: No request fails. Gossip delivers a revocation to every node within 1 s.
 apiVersion: chaos-mesh.org/v1alpha1
 kind: NetworkChaos
 metadata:

@@ -318,7 +318,7 @@ const STATED_LIMITS: &[(&str, &str, &str, &str)] = &[
         "to 168h",
     ),
     (
-        "docs/reference/alerts.md",
+        "docs/run/monitoring.md",
         "to 168 h at most",
         "issuers[].keys.max_trust_age",
         "to 168h",
