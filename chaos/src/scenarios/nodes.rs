@@ -130,7 +130,7 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     scenario.record_count("requests to the providers during the fault", calls, 2 * replaced);
 }
 
-/// What a node and its successor open by design, in a rollout of this length. `docs/design/protocol/redis.md` and the
+/// What a node and its successor open by design, in a rollout of this length. `docs/design/protocol/rules.md` and the
 /// documentation of `authmesh-redis` state the numbers.
 fn max_connections_per_start(rollout: Duration) -> u64 {
     let renewals = rollout.as_secs() / RENEWAL_INTERVAL.as_secs() + 1;

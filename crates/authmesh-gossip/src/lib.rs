@@ -16,8 +16,7 @@
 //! | `stream` | one request and one response over TCP |
 //! | [`PacketFilter`] | drops traffic in tests |
 //!
-//! `docs/design/protocol/datagrams.md` describes the bytes, and `docs/design/decisions/0008-gossip-datagrams.md` gives
-//! the reasons.
+//! `docs/design/protocol/gossip.md` describes the bytes.
 
 #![deny(missing_docs)]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]

@@ -12,6 +12,8 @@
 //! | twice `0xa000` + 13 bits | the hash of an issuer at whose provider the member signs users out |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
+//!
+//! The hashes are keyed. A member announces at most 4 keys, and at most 16 issuers.
 
 use alloc::vec::Vec;
 

@@ -7,7 +7,17 @@
 //! the same client.
 //!
 //! The cache is only an optimization: if it does not return a head, the caller reads that head from Redis.
-//! "Cached heads" in `docs/design/protocol/redis.md` gives the reasons for each check.
+//! That happens in these cases, in which Redis may not have reported a change:
+//!
+//! - `CLIENT INFO` shows another client, or no tracking.
+//! - `EXISTS` is redirected or fails: Redis sends no invalidation if it loses a slot but keeps its keys.
+//! - `master_replid` is missing or has changed: a failover may have happened behind a proxy.
+//! - `run_id` is missing, or differs from that of the shared connection.
+//! - Another database has keys: Redis sends no invalidation for `SWAPDB`.
+//! - A test write on a new connection causes no invalidation before the next reply: a proxy may drop or delay them.
+//!
+//! `XREAD` from the known heads would not show a log that was restored from a backup. L2 reads do not use this cache,
+//! because they skip these checks.
 
 use std::sync::Arc;
 

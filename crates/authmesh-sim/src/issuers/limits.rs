@@ -17,8 +17,7 @@ pub(super) const MAX_SKEW: Duration = Duration::from_secs(30);
 pub(super) const MAX_CALLER_WAIT: Nanos = nanos(POLICY.deadline) + 3 * SECOND / 2;
 
 /// How long nodes may wait after a fault before they fetch again: the longest back-off, plus an eighth for a node that
-/// learned of the failure late, plus one refresh. Source: [`KeyPolicy::backoff_ceiling`], and "the remaining back-off"
-/// in docs/design/protocol/keys.md.
+/// learned of the failure late, plus one refresh. Source: [`KeyPolicy::backoff_ceiling`].
 pub(super) const RECOVERED_WITHIN: Nanos = nanos(POLICY.backoff_ceiling) / 8 * 9 + MAX_CALLER_WAIT;
 
 /// How long a JWKS may be used after its fetch. Source: "24 h (`keys.max_trust_age`)" in docs/outages.md.
@@ -55,11 +54,11 @@ pub(super) const MAX_HOURLY_RETRIES: usize = 300;
 
 /// The limit on requests for unknown keys within [`UNKNOWN_KID_WINDOW`]: two bursts, because the rate limit
 /// may reset within the window, and one request for each of the `burst + 1` periods that the window touches. Each
-/// request may be repeated to bypass HTTP caches. Source: "Budget" in docs/design/protocol/keys.md.
+/// request may be repeated to bypass HTTP caches. Source: "Budget" in docs/design/protocol/rules.md.
 pub(super) const MAX_UNKNOWN_KID_FETCHES: usize =
     2 * (2 * POLICY.unknown_kid_burst as usize + POLICY.unknown_kid_burst as usize + 1);
 
-/// The window in which the cluster's rate limit allows one burst. Source: "Budget" in docs/design/protocol/keys.md.
+/// The window in which the cluster's rate limit allows one burst. Source: "Budget" in docs/design/protocol/rules.md.
 pub(super) const UNKNOWN_KID_WINDOW: Nanos = nanos(POLICY.unknown_kid_period) * POLICY.unknown_kid_burst as Nanos;
 
 /// How long a refresh may take: it waits for the fetches of three lock holders, and then fetches the JWKS itself.

@@ -6,7 +6,7 @@
 //! A revocation would not do either. It cannot be undone, so a user who is enabled again would stay locked out.
 //!
 //! Redis orders the responses of different nodes, so no clocks are compared. If the order of two responses is unknown,
-//! "inactive" wins. `docs/design/protocol/cache.md` has the rules.
+//! "inactive" wins.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};

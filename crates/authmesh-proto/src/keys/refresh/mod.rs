@@ -20,6 +20,9 @@
 //! A fetch that began after this refresh did proves that a kid that is missing from its JWKS does not exist. A node
 //! recognizes such a fetch without a clock: its lock did not exist at the first read. For the proof to be sound, a
 //! fetch under a lock bypasses HTTP caches, and leaves a record of a successful fetch only after its JWKS is stored.
+//!
+//! The order of the steps matters. If the JWKS were stored before its announcement, the next node could put the old one
+//! back. If a reader read the JWKS before the fetch record, it could take the new record as a proof about the old JWKS.
 
 mod io;
 
