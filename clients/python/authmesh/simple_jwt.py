@@ -6,6 +6,8 @@ For sliding tokens, change the issuer's claim rule to `/token_type=access or /to
 `SlidingToken` to `AUTH_TOKEN_CLASSES`, and name `TokenRefreshSlidingSerializer` in `SLIDING_TOKEN_REFRESH_SERIALIZER`.
 """
 
+# The checks are in the tokens, not in a subclass of `JWTAuthentication`, which a view with its own authentication
+# classes would bypass.
 # The serializers have no docstrings, because drf-spectacular would publish them in the project's schema.
 
 from __future__ import annotations

@@ -11,6 +11,8 @@
 //! - every HMAC, except in [`CompactJws::parse_with_hmac`];
 //! - a key whose `kty`, `crv`, `use`, `key_ops` and `alg` do not agree with each other and with the header (RFC 7517).
 //!
+//! `jsonwebtoken` only holds the keys. Its parser accepts repeated claims, and its time checks read the system clock.
+//!
 //! Key sets are read leniently: a JWK may have padding, plain base64, leading zeros in numbers, or empty members.
 //!
 //! Verification keys come only from a [`KeySet`]: `jwk`, `jku`, `x5u` and `x5c` in a token header are ignored. Only a

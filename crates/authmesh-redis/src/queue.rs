@@ -1,5 +1,8 @@
 //! Batches commits. A channel has one script call in flight, and its further commits wait for the next one. The calls
 //! that are ready for one primary at the same time go in one pipeline.
+//!
+//! No timer collects commits, because it would delay every sign-out. One script cannot serve several channels, because
+//! each has its own hash slot.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -8,6 +8,8 @@
 //!
 //! A challenge repeats session and sequence number of the datagram that it answers. A node ignores challenges that do
 //! not match what it sent.
+//!
+//! Sessions are assigned on demand, because a handshake before the first datagram would add a round trip to each join.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

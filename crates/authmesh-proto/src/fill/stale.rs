@@ -1,4 +1,7 @@
 //! When an aging value is refreshed, when it is served stale, and when a caller adds a load.
+//!
+//! The age of a stale value comes from its encrypted record, because nothing authenticates a TTL. An invalidation also
+//! ends stale-serve: cached permissions must not come back because their database is down.
 
 use core::time::Duration;
 

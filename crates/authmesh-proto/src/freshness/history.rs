@@ -1,4 +1,7 @@
 //! Remembers which keys and tags were invalidated, and when.
+//!
+//! An index from each name to its entries would take memory for every tag of every entry, and would miss loads in
+//! flight. The history takes about 4 MiB. It evicts too much from about 60,000 different names during one load or scan.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -6,7 +6,7 @@
 //! revocation is never evicted. It is removed an hour after the wall clock and the monotonic clock agree that all
 //! tokens it covers have expired. To compare two tables cheaply, each channel's revocations are grouped into *buckets*
 //! by expiry hour. A bucket's digest is the XOR of the digests of its revocations (*elements*), and a channel's *root
-//! digest* is the XOR over its buckets.
+//! digest* is the XOR over its buckets. A Merkle tree would make each commit write more data.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;

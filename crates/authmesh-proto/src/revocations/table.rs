@@ -3,6 +3,8 @@
 //! Eight stripes of a channel form a sorted block. Scopes are evenly distributed, so interpolation search finds one in
 //! its block. A four-byte prefix of each scope is stored separately, so that a search reads little else. With 512
 //! blocks, insertions stay cheap, and a burst does not fragment the heap.
+//!
+//! A hash map would need more than 100 bytes per revocation.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;

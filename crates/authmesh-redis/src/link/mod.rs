@@ -4,6 +4,8 @@
 //!
 //! The cluster client of the `redis` crate, which [`values`](crate::values) uses, does not fit here. It cannot keep a
 //! commit and its `WAIT` on one connection, and a read of all logs must fail as a whole within the timeout.
+//!
+//! In redis-rs 1.8.1, that client's subscriptions can also stop for good after a failover or a slot migration.
 
 mod call;
 pub(crate) mod choice;

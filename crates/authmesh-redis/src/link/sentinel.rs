@@ -2,6 +2,8 @@
 //!
 //! The adapter keeps one connection to each configured address. It subscribes to `+switch-master` there, because a
 //! replaced primary can accept writes for about 10 s before Sentinel demotes it.
+//!
+//! The Sentinel client of redis-rs does not fit, because its connections do not reload passwords or certificates.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,5 +1,8 @@
 //! Sends the requests for L2 values, and all other requests except log reads and commits. On a Redis Cluster they use
 //! the cluster client of the `redis` crate, with the slot map and the connections of the [`Link`].
+//!
+//! With its own connections, that client would not pick up a new password or certificate, and could keep calling a
+//! frozen primary. Supplying them needs `get_async_generic_connection`, which redis-rs does not promise to keep.
 
 mod connection;
 mod node;

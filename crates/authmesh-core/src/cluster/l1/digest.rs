@@ -1,5 +1,8 @@
 //! Hashes tokens and the application's cache keys into fixed-size row keys. The hash functions are keyed with random
 //! secrets.
+//!
+//! Without SHA instructions, SHA-256 or BLAKE3 alone would take longer than a whole hit. Nothing stored or sent depends
+//! on these hashes, so they can be replaced.
 
 use authmesh_proto::ident::EntryName;
 use highway::{HighwayHash as _, HighwayHasher, Key};

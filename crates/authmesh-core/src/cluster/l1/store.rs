@@ -8,6 +8,9 @@
 //!
 //! mini-moka does bookkeeping on every read, so only a sample of the hits is reported to it. Several stores can share a
 //! [`Pool`], which holds the mini-moka cache and limits their total size.
+//!
+//! Sampling lowers the hit rate of a full cache by 1 to 3 points. The test
+//! `soak_a_sample_of_the_hits_is_nearly_as_good_as_all` measures that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

@@ -1,8 +1,9 @@
 //! Re-encrypts the revocation tables with the first key of the key ring when the ring changes, so that the other keys
 //! can be removed.
 //!
-//! A running node has every revocation, so it can re-encrypt even elements whose key was removed. See
-//! `docs/design/decisions/0061-key-rotation-re-encrypts-revocations.md`.
+//! A running node has every revocation, so it can re-encrypt even elements whose key was removed. Committing them again
+//! would push other entries out of the log. An element's digest alone is not trusted, because it needs only the naming
+//! key, which a thief of an old key ring still has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -2,6 +2,9 @@
 //!
 //! A write needs a turn. It returns the turn when it ends, or when the node next has spare time. From then on the write
 //! only waits for Redis, which costs nothing. So a slow Redis lets many writes run at once, and a busy node few.
+//!
+//! A limit on writes in flight would reject ordinary traffic while Redis hangs, and a fixed rate would depend on the
+//! machines.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,7 +2,8 @@
 //!
 //! The saved revocations apply as soon as the node starts. Newer ones may exist, so the node stays blind until it has
 //! loaded the cluster's. It commits the saved revocations that Redis lacks, which restores them if Redis was emptied
-//! while no node ran. See `docs/design/decisions/0011-revocation-snapshots-on-disk.md`.
+//! while no node ran. An old snapshot is harmless, because a revocation can only cause rejections. Redis persistence
+//! would not protect against `FLUSHALL`.
 //!
 //! If all nodes stop at the same time and Redis is emptied, the revocations of the last second are lost. With a very
 //! large table, which is written less often, those of the last 30 s can be lost. An attacker who can write to the disk

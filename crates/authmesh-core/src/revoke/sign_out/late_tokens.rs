@@ -1,5 +1,9 @@
 //! Revokes *late tokens*: those that a node issued from the token records after the cutoff, because the revocation had
-//! not reached it yet. `docs/design/decisions/0137-a-sign-out-revokes-twice.md` explains the rule.
+//! not reached it yet.
+//!
+//! After the sessions have ended, the sign-out revokes its target again with the current cutoff. A token is dated
+//! before its row is read, so that cutoff covers every late token. Revoking each session by its ID could fill the
+//! table.
 
 use std::collections::HashSet;
 use std::slice;

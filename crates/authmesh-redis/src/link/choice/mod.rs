@@ -1,5 +1,8 @@
 //! Chooses the Redis that most servers at the configured addresses name. Nodes and the survey share this rule, for
 //! Sentinels and for a Redis Cluster. It does no I/O, and ignores the order of the replies.
+//!
+//! The highest epoch cannot decide, because the epochs of unrelated Sentinels are not comparable. A rejection is no
+//! sign of a move either, or a full server or an outdated password would make all nodes blind.
 
 #[cfg(test)]
 mod tests;

@@ -88,6 +88,7 @@ impl Endpoint {
         let builder = client_builder(tls.private_roots(io)?);
         // A node's certificate is for its public name, and may have expired. The commands on its machine must work
         // anyway, and their connection crosses no network. `--ca-file` asks for every check except that of the name.
+        // Pinning `tls.cert_file` would fail during a renewal, when that file differs from the node's certificate.
         let builder = match (self.is_listen_address && self.is_loopback(), &tls.ca_file) {
             (false, _) => builder,
             (true, None) => builder.tls_danger_accept_invalid_certs(true),

@@ -1,4 +1,6 @@
 //! Bounds how many requests wait for the turn of a cache write, and for how long. The others are refused.
+//!
+//! Rejecting every write without a turn would fail bursts. Delaying all rejections makes clients open more sockets.
 
 use std::time::Duration;
 

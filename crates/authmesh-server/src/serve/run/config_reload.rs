@@ -2,6 +2,8 @@
 //! Any other change is a problem until the node is restarted.
 //!
 //! A file may omit a route because its issuers are stricter, so its routes never apply beside another file's issuers.
+//!
+//! Other changes do not hold a reload back, or an unrelated edit would keep a new restriction from taking effect.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,5 +1,8 @@
 //! Sums up the reports of followers by their name. A *service* is a name in `server.followers`, and a *worker* is one
 //! of its processes.
+//!
+//! Workers report to a node because workers that share a port cannot be scraped one by one. There is no label for a
+//! process or a version, because a follower could then create any number of time series.
 
 mod report;
 
