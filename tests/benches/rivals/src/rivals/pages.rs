@@ -70,7 +70,7 @@ async fn time_key(cache: &Cache<Option<Profile>>, number: usize) -> f64 {
     let key = format!("single:{number}");
     let load = || async {
         tokio::time::sleep(DELAY).await;
-        Ok::<_, Infallible>(Some(Profile::load(0)))
+        Ok::<_, Infallible>(Some(Profile::load(0, 200)))
     };
 
     let began = Instant::now();
@@ -84,7 +84,7 @@ async fn time_page(cache: &Cache<Option<Profile>>, number: usize, queries: Arc<A
         queries.fetch_add(1, Ordering::Relaxed);
         async {
             tokio::time::sleep(DELAY).await;
-            Ok::<Vec<_>, Infallible>(keys.into_iter().map(|key| (key, Profile::load(0))).collect())
+            Ok::<Vec<_>, Infallible>(keys.into_iter().map(|key| (key, Profile::load(0, 200))).collect())
         }
     };
 

@@ -17,7 +17,6 @@ use crate::l2::start_node_with;
 
 const LIFETIME: Duration = Duration::from_secs(3_600);
 
-/// About 200 bytes of JSON.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Profile {
     version: u64,
@@ -25,10 +24,11 @@ pub(crate) struct Profile {
 }
 
 impl Profile {
-    pub(crate) fn load(version: u64) -> Self {
+    /// A value whose JSON has about that many bytes.
+    pub(crate) fn load(version: u64, bytes: usize) -> Self {
         Self {
             version,
-            text: "x".repeat(180),
+            text: "x".repeat(bytes - 20),
         }
     }
 }
@@ -103,27 +103,26 @@ impl Client {
     }
 
     /// Reads through the cache from a source that has `version`, and returns the version that it got.
-    pub(super) async fn read(&mut self, key: usize, version: u64) -> u64 {
+    pub(super) async fn read(&mut self, key: usize, version: u64, bytes: usize) -> u64 {
         let name = key_name(key);
         match self {
             Self::Authmesh(_, cache) => {
                 let load = move || async move {
-                    Ok::<_, Infallible>(CacheValue::new(Profile::load(version)).tag(tag_name(tag_of(key))))
+                    Ok::<_, Infallible>(CacheValue::new(Profile::load(version, bytes)).tag(tag_name(tag_of(key))))
                 };
                 cache.get_or_load(name, load).await.unwrap().version
             }
             Self::Amalgam(cache) => {
-                let read = cache.get_or_set(
-                    name,
-                    move |_| async move { Ok::<_, Infallible>(Profile::load(version)) },
-                );
+                let read = cache.get_or_set(name, move |_| async move {
+                    Ok::<_, Infallible>(Profile::load(version, bytes))
+                });
                 read.tags([tag_name(tag_of(key))]).await.unwrap().version
             }
             Self::Redis(connection) => {
                 if let Some(json) = connection.get(&name).await.unwrap() {
                     return serde_json::from_str::<Profile>(&json).unwrap().version;
                 }
-                let json = serde_json::to_string(&Profile::load(version)).unwrap();
+                let json = serde_json::to_string(&Profile::load(version, bytes)).unwrap();
                 connection.set_ex(name, json, LIFETIME.as_secs()).await.unwrap();
                 version
             }

@@ -1,13 +1,13 @@
 //! Compares caches at work: three nodes read and invalidate the same keys through a real Redis.
 //!
-//! Each library has its own Redis, and starts with every key cached on every node. The libraries take turns on one
-//! thread, and replay the same trace, one operation at a time. The CPU time is that of the nodes plus that of Redis.
-//! The source costs nothing.
+//! Each library has its own Redis, starts with every key cached on every node, and replays the same trace on one
+//! thread. Only one library runs at a time, because gossip continues after a call and would count for the next one.
+//! The CPU time is that of the nodes plus that of Redis. The source costs nothing.
 
 mod clients;
-pub(crate) mod concurrent;
 mod trace;
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use authmesh_gossip::GossipConfig;
@@ -22,85 +22,85 @@ pub(crate) use clients::Profile;
 use clients::{Client, Library};
 use trace::{ExactCache, NODES, Operation, Popularity, Trace};
 
-const LIBRARIES: [Library; 4] = [
-    Library::Authmesh,
-    Library::Amalgam,
+/// The first is the baseline.
+const LIBRARIES: [Library; 5] = [
     Library::AmalgamWithLock,
+    Library::Authmesh,
+    Library::AuthmeshWithGossip,
+    Library::Amalgam,
     Library::Redis,
 ];
-const OPERATIONS_PER_TURN: usize = 5_000;
-const CONCURRENT_CALLERS: usize = 32;
-/// The label, the popularity of keys, and the operations per write.
-const LOADS: [(&str, Popularity, usize); 4] = [
-    ("uniform, 1 write in 100", Popularity::Uniform, 100),
-    ("Zipf, 1 write in 100", Popularity::Zipf, 100),
-    ("uniform, 1 write in 10", Popularity::Uniform, 10),
-    ("Zipf, 1 write in 10", Popularity::Zipf, 10),
+pub(crate) const CONCURRENT_CALLERS: usize = 32;
+/// The popularity of keys, and the operations per write.
+const LOADS: [(Popularity, usize); 4] = [
+    (Popularity::Uniform, 100),
+    (Popularity::Zipf, 100),
+    (Popularity::Uniform, 10),
+    (Popularity::Zipf, 10),
 ];
+/// Covers the next poll of gossip, so that its work counts too.
+const SETTLING_TIME: Duration = Duration::from_secs(1);
 
-pub(crate) fn measure(run_size: &RunSize) -> Vec<Figure> {
-    let mut figures = Vec::new();
-    for keys in run_size.mixed_keys {
-        figures.extend(runtime(0).block_on(measure_rows(*keys, run_size.mixed_operations)));
-    }
-    figures
+#[derive(Clone, Copy)]
+pub(crate) struct DataSet {
+    pub(crate) keys: usize,
+    pub(crate) value_bytes: usize,
 }
 
-async fn measure_rows(keys: usize, operations: usize) -> Vec<Figure> {
-    let mut exact = ExactCache::new(keys);
-    let mut clusters = Vec::new();
-    for library in LIBRARIES {
-        clusters.push(Cluster::start(library, keys).await);
-    }
-
+/// Each of the `callers` takes the next operation of the trace.
+pub(crate) fn measure(title: &str, callers: usize, run_size: &RunSize) -> Vec<Figure> {
     let mut figures = Vec::new();
-    for (label, popularity, operations_per_write) in LOADS {
-        let trace = exact.record(operations, popularity, operations_per_write);
-        let mut totals = [Totals::default(); LIBRARIES.len()];
-        for turn in trace.operations.chunks(OPERATIONS_PER_TURN) {
-            for (cluster, totals) in clusters.iter().zip(&mut totals) {
-                cluster.replay(turn, totals).await;
+    for &data in run_size.mixed_data {
+        let mut exact = ExactCache::new(data.keys);
+        let traces =
+            LOADS.map(|(popularity, per_write)| exact.record(run_size.mixed_operations, popularity, per_write));
+        let results = LIBRARIES.map(|library| runtime(0).block_on(replay_all(library, data, callers, &traces)));
+
+        for (row, (popularity, per_write)) in LOADS.iter().enumerate() {
+            let DataSet { keys, value_bytes } = data;
+            let name = format!("{title}: {keys} keys of {value_bytes} bytes, {popularity:?}, 1 write in {per_write}");
+            let totals = results.each_ref().map(|rows| rows[row]);
+            figures.extend(report_cpu(&name, &traces[row], &totals));
+            // The trace cannot know what concurrent callers should read.
+            if callers == 1 {
+                figures.extend(report_reads(&name, &traces[row], &totals));
             }
         }
-
-        let row = format!("Mixed: {keys} keys, {label}");
-        figures.extend(report(&row, &trace, &totals));
     }
     figures
 }
 
-fn report(row: &str, trace: &Trace, totals: &[Totals; LIBRARIES.len()]) -> Vec<Figure> {
-    let percent = |reads: u64| 100.0 * reads as f64 / trace.reads as f64;
+fn report_cpu(row: &str, trace: &Trace, totals: &[Totals]) -> Vec<Figure> {
     let micros = |totals: &Totals| totals.cpu.as_secs_f64() * 1e6 / trace.operations.len() as f64;
-    let [ours, _, with_lock, _] = totals;
-
-    // A hit that overtook an invalidation must not make up for a miss.
-    let hits = percent(ours.l1_hits - ours.outdated_reads);
-    let exact_hits = percent(trace.exact_hits);
-    let mut figures = vec![
-        Figure::new(format!("{row}: L1 hits"), hits, "%")
-            .beside("an exact cache", exact_hits)
-            .at_least(((exact_hits - 2.0) * 10.0).ceil() / 10.0),
-    ];
-
-    for (library, totals) in LIBRARIES.iter().zip(totals) {
-        let name = library.name();
-        let cpu = Figure::new(format!("{row}: {name}, CPU time"), micros(totals), "us")
-            .beside(Library::AmalgamWithLock.name(), micros(with_lock));
-        figures.push(match library {
-            Library::Authmesh => cpu.at_most_times(1.0),
+    let figures = LIBRARIES.iter().zip(totals).map(|(library, own)| {
+        let cpu = Figure::new(format!("{row}: {}, CPU time", library.name()), micros(own), "us")
+            .beside(LIBRARIES[0].name(), micros(&totals[0]));
+        match library {
+            Library::Authmesh | Library::AuthmeshWithGossip => cpu.at_most_times(0.5),
             _ => cpu,
-        });
-        figures.push(Figure::new(
-            format!("{row}: {name}, outdated reads"),
-            percent(totals.outdated_reads),
-            "%",
-        ));
+        }
+    });
+    figures.collect()
+}
+
+fn report_reads(row: &str, trace: &Trace, totals: &[Totals]) -> Vec<Figure> {
+    let percent = |reads: u64| 100.0 * reads as f64 / trace.reads as f64;
+    let exact_hits = percent(trace.exact_hits);
+    let mut figures = Vec::new();
+    for (library, totals) in LIBRARIES.iter().zip(totals) {
+        let name = format!("{row}: {}, outdated reads", library.name());
+        figures.push(Figure::new(name, percent(totals.outdated_reads), "%"));
+        if matches!(library, Library::Authmesh) {
+            // A hit that overtook an invalidation must not make up for a miss.
+            let hits = percent(totals.l1_hits - totals.outdated_reads);
+            let hits = Figure::new(format!("{row}: L1 hits"), hits, "%").beside("an exact cache", exact_hits);
+            figures.push(hits.at_least(((exact_hits - 2.0) * 10.0).ceil() / 10.0));
+        }
     }
     figures
 }
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Totals {
     cpu: Duration,
     l1_hits: u64,
@@ -108,13 +108,23 @@ struct Totals {
     outdated_reads: u64,
 }
 
+async fn replay_all(library: Library, data: DataSet, callers: usize, traces: &[Trace]) -> Vec<Totals> {
+    let cluster = Cluster::start(library, data).await;
+    let mut rows = Vec::new();
+    for trace in traces {
+        rows.push(cluster.replay(trace.operations.clone(), callers).await);
+    }
+    rows
+}
+
 struct Cluster {
     nodes: Vec<Client>,
+    value_bytes: usize,
     server: RedisServer,
 }
 
 impl Cluster {
-    async fn start(library: Library, keys: usize) -> Self {
+    async fn start(library: Library, data: DataSet) -> Self {
         let server = RedisServer::start(&[]).await;
         let mut nodes = Vec::new();
         let gossip_ports: [Port; NODES] = std::array::from_fn(|_| Port::reserve());
@@ -127,26 +137,37 @@ impl Cluster {
             nodes.push(Client::connect(library, &server, gossip).await);
         }
 
-        for node in &nodes {
-            warm(node, keys).await;
-        }
-        Self { nodes, server }
+        let cluster = Self {
+            nodes,
+            value_bytes: data.value_bytes,
+            server,
+        };
+        let reads =
+            (0..NODES).flat_map(|node| (0..data.keys).map(move |key| (node, Operation::Read { key, version: 0 })));
+        cluster.replay(reads.collect(), CONCURRENT_CALLERS).await;
+        cluster
     }
 
-    async fn replay(&self, operations: &[(usize, Operation)], totals: &mut Totals) {
+    async fn replay(&self, operations: Vec<(usize, Operation)>, callers: usize) -> Totals {
+        let queue = Arc::new(Mutex::new(operations.into_iter()));
         let hits_before = self.l1_hits();
-        let caller = async { totals.outdated_reads += execute(self.nodes.clone(), operations.iter().copied()).await };
-        totals.cpu += self.cpu_time_of(caller).await;
-        totals.l1_hits += self.l1_hits() - hits_before;
-    }
-
-    async fn cpu_time_of(&self, work: impl Future<Output = ()>) -> Duration {
         let before = [std::process::id(), self.server.id()].map(|process| (process, CpuTimes::read(process)));
-        work.await;
-        before
-            .iter()
-            .map(|(process, times)| CpuTimes::read(*process).since(times))
-            .sum()
+
+        let mut tasks = JoinSet::new();
+        for _ in 0..callers {
+            let queue = Arc::clone(&queue);
+            let operations = std::iter::from_fn(move || queue.lock().unwrap().next());
+            tasks.spawn(execute(self.nodes.clone(), self.value_bytes, operations));
+        }
+        let outdated_reads = tasks.join_all().await.into_iter().sum();
+        tokio::time::sleep(SETTLING_TIME).await;
+
+        let cpu_times = before.map(|(process, times)| CpuTimes::read(process).since(&times));
+        Totals {
+            cpu: cpu_times.into_iter().sum(),
+            l1_hits: self.l1_hits() - hits_before,
+            outdated_reads,
+        }
     }
 
     fn l1_hits(&self) -> u64 {
@@ -155,28 +176,21 @@ impl Cluster {
 }
 
 /// Returns the number of reads that got another version than the trace expects.
-async fn execute(mut nodes: Vec<Client>, operations: impl Iterator<Item = (usize, Operation)>) -> u64 {
+async fn execute(
+    mut nodes: Vec<Client>,
+    value_bytes: usize,
+    operations: impl Iterator<Item = (usize, Operation)>,
+) -> u64 {
     let mut outdated_reads = 0;
     for (node, operation) in operations {
         let node = &mut nodes[node];
         match operation {
-            Operation::Read { key, version } => outdated_reads += u64::from(node.read(key, version).await != version),
+            Operation::Read { key, version } => {
+                outdated_reads += u64::from(node.read(key, version, value_bytes).await != version);
+            }
             Operation::InvalidateKey(key) => node.invalidate_key(key).await,
             Operation::InvalidateTag(tag) => node.invalidate_tag(tag).await,
         }
     }
     outdated_reads
-}
-
-async fn warm(node: &Client, keys: usize) {
-    let mut tasks = JoinSet::new();
-    for first in 0..CONCURRENT_CALLERS {
-        let mut node = node.clone();
-        tasks.spawn(async move {
-            for key in (first..keys).step_by(CONCURRENT_CALLERS) {
-                node.read(key, 0).await;
-            }
-        });
-    }
-    tasks.join_all().await;
 }

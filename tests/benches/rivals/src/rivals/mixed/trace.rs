@@ -28,7 +28,7 @@ pub(super) enum Operation {
     InvalidateTag(usize),
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum Popularity {
     Uniform,
     Zipf,
