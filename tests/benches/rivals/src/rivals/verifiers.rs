@@ -244,7 +244,8 @@ pub(crate) async fn resource_server(keys: &Value) -> OAuth2ResourceServer {
         .iss(ISSUER)
         .aud(&vec![AUDIENCE.to_owned()]);
     let tenant = TenantConfiguration::static_builder(keys)
-        .allowed_algorithms(&[Algorithm::RS256])
+        // Parsed, because the crate has its own version of jsonwebtoken.
+        .allowed_algorithms(&["RS256".parse().expect("an algorithm")])
         .claims_validation(checks);
     let tenant = tenant.build().expect("a key set");
     let server = <OAuth2ResourceServer>::builder().add_tenant(tenant).build().await;
