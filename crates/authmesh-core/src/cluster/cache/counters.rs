@@ -35,8 +35,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Errors
     /// When Redis is unavailable.
     pub async fn reset(&self, key: impl AsRef<[u8]>) -> Result<Option<i64>, CacheError> {
-        let key = self.shared.counter_key(self.name(key.as_ref()));
-        Ok(self.shared.node.l2.reset_counter(key).await?)
+        self.shared.reset_counter(self.name(key.as_ref())).await
     }
 }
 
@@ -44,6 +43,10 @@ impl CacheState {
     pub(super) const fn counter_key(&self, name: EntryName) -> CounterKey {
         let group = Some(self.namespace_tag);
         CounterKey { name, group }
+    }
+
+    pub(super) async fn reset_counter(&self, name: EntryName) -> Result<Option<i64>, CacheError> {
+        Ok(self.node.l2.reset_counter(self.counter_key(name)).await?)
     }
 
     /// Returns whether all counters are reset.

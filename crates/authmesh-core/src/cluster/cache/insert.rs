@@ -5,15 +5,16 @@ use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
 use authmesh_proto::write::insert::{Action, Input, Insert, InsertConfig, InsertOutcome, L2Use};
 use authmesh_proto::write::{Delivery, LockReply};
+use futures_util::future::{OptionFuture, join};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::invalidate::InvalidationResult;
 use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::CacheError;
-use crate::cluster::l2::RedisState;
+use crate::cluster::l2::{L2_TIMEOUT, RedisState};
 use crate::cluster::node::{COMMIT_WAIT, CatchUp};
 use crate::ports::BoxFuture;
 
@@ -32,24 +33,43 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     /// # Errors
     /// When the value cannot be encoded, or the node is shutting down. Nothing has changed then.
     pub async fn insert(&self, key: impl AsRef<[u8]>, value: impl Into<CacheValue<V>>) -> Result<(), CacheError> {
-        insert_with_outcome(self, key.as_ref(), value.into()).await.map(drop)
+        insert(self, key.as_ref(), value.into(), OldCounter::Keep)
+            .await
+            .map(drop)
     }
 }
 
-/// Like [`Cache::insert`], and also says what became of the value.
+/// What becomes of a counter with the key of the new value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OldCounter {
+    Keep,
+    Reset,
+}
+
+/// Like [`Cache::insert`], for the cache API. It says what became of the value, and also resets the key's counter,
+/// which would return when the value expires.
 ///
 /// # Errors
-/// As [`Cache::insert`].
+/// As [`Cache::insert`], or if the value was stored and the counter may still exist.
 pub async fn insert_with_outcome<V: Serialize + Send + Sync + 'static>(
     cache: &Cache<V>,
     key: &[u8],
     value: CacheValue<V>,
 ) -> Result<InsertOutcome, CacheError> {
+    insert(cache, key, value, OldCounter::Reset).await
+}
+
+async fn insert<V: Serialize + Send + Sync + 'static>(
+    cache: &Cache<V>,
+    key: &[u8],
+    value: CacheValue<V>,
+    counter: OldCounter,
+) -> Result<InsertOutcome, CacheError> {
     let shared = &cache.shared;
     let value = shared.prepare(value).map_err(CacheError::Encode)?;
     let name = shared.name(key);
     let invalidation = cache.invalidate(vec![InvalidationTarget::Entry(name)])?;
-    Ok(shared.insert(name, &value, invalidation).await)
+    shared.insert(name, &value, invalidation, counter).await
 }
 
 impl CacheState {
@@ -58,7 +78,8 @@ impl CacheState {
         name: EntryName,
         value: &PreparedValue,
         mut invalidation: BoxFuture<'static, InvalidationResult>,
-    ) -> InsertOutcome {
+        counter: OldCounter,
+    ) -> Result<InsertOutcome, CacheError> {
         let node = &self.node;
         let mut machine = Insert::new(InsertConfig {
             channel: name.slot().channel,
@@ -74,6 +95,7 @@ impl CacheState {
         let mut captured = FillCapture::default();
         let mut lock = None;
         let mut turn = None;
+        let mut needs_reset = counter == OldCounter::Reset;
 
         let mut outcome = InsertOutcome::Failed;
         while let Some(action) = machine.poll() {
@@ -92,7 +114,13 @@ impl CacheState {
                 }
                 Action::StoreOrLock(delivery) => {
                     lock = Some(LockGuard::new(node, name, nonce));
-                    Input::LockReplied(self.store_or_lock(name, nonce, &captured, value, delivery).await)
+                    let request = self.store_or_lock(name, nonce, &captured, value, delivery);
+                    // The reset must follow the value, which refuses later increments. It can share the round trip.
+                    let reset = needs_reset && delivery == Delivery::InLog;
+                    let reset = reset.then(|| timeout(L2_TIMEOUT, self.reset_counter(name)));
+                    let (reply, reset) = join(request, OptionFuture::from(reset)).await;
+                    needs_reset &= !matches!((&reply, reset), (LockReply::Stored, Some(Ok(Ok(_)))));
+                    Input::LockReplied(reply)
                 }
                 Action::Store(place) => {
                     let record = self.seal(&name, place, |tag| captured.position_of(tag), value);
@@ -128,7 +156,14 @@ impl CacheState {
             lock.dismiss();
         }
         drop(turn);
-        outcome
+
+        match outcome {
+            InsertOutcome::Stored | InsertOutcome::Superseded if needs_reset => _ = self.reset_counter(name).await?,
+            // This outcome already says that Redis may have got nothing.
+            InsertOutcome::Local if needs_reset => _ = self.reset_counter(name).await,
+            _ => {}
+        }
+        Ok(outcome)
     }
 
     async fn store_or_lock(

@@ -229,18 +229,10 @@ async fn write(
     .await
 }
 
-/// Also ends the key's counter, which would return when the value expires.
 async fn insert(cache: &JsonCache, key: &str, entry: CacheValue<Box<RawValue>>) -> Result<Response, Problem> {
     match insert_with_outcome(cache, key.as_bytes(), entry).await? {
-        InsertOutcome::Stored | InsertOutcome::Superseded => {
-            cache.reset(key).await?;
-            Ok(StatusCode::NO_CONTENT.into_response())
-        }
-        InsertOutcome::Local => {
-            // The response already says that Redis may have got nothing.
-            let _ = cache.reset(key).await;
-            Ok(stored_locally())
-        }
+        InsertOutcome::Stored | InsertOutcome::Superseded => Ok(StatusCode::NO_CONTENT.into_response()),
+        InsertOutcome::Local => Ok(stored_locally()),
         InsertOutcome::Held => Err(Problem::new(
             problem::STORE_UNAVAILABLE,
             "the value was not stored, because a service is changing the data behind this key: try again",
