@@ -7,10 +7,11 @@ use std::time::Duration;
 use authmesh_core::ports::{
     BoxFuture, CounterAccess, CounterKey, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead,
 };
+use authmesh_proto::fill::Place;
 use authmesh_proto::ident::{ChannelId, EntryName, Epoch, Nonce, Position, ScopeId};
 use authmesh_proto::log::Head;
 use authmesh_proto::record::{Content, Stored};
-use redis::Value;
+use redis::{Cmd, Value};
 
 use crate::RedisAdapter;
 use crate::link::{Call, Script, SlotId, head_command};
@@ -26,17 +27,42 @@ const MAX_POLL_DELAY: Duration = Duration::from_millis(50);
 impl Store for RedisAdapter {
     fn read(&self, name: EntryName) -> BoxFuture<'_, Result<StoreRead, PortError>> {
         Box::pin(async move {
-            let channel = name.slot().channel;
-            let slot = entry_slot(&name);
-            // Unlike GET, MGET returns no error for a key of another type.
-            let mut mget = redis::cmd("MGET");
-            mget.arg(self.keys().entry(&name));
-            // Two commands with one key each, because Redis rejects a script with two keys while the slot migrates.
-            // The value is read first, so that the log's head (its last entry) is not older than the value.
-            let commands = [mget, head_command(&self.keys().log(channel))];
-            let replies = self.values().commands(slot, &commands).await?;
+            let replies = self
+                .values()
+                .commands(entry_slot(&name), &self.read_commands(&name))
+                .await?;
+            parse_read(name.slot().channel, replies).ok_or_else(|| unreadable(self.link().peer()))
+        })
+    }
 
-            parse_read(channel, replies).ok_or_else(|| unreadable(self.link().peer()))
+    /// Needs no script, which would cost Redis ten times as much. If `place` is not the log's, the lock is outdated
+    /// from the start, and any other lock replaces it.
+    fn read_and_lease(
+        &self,
+        name: EntryName,
+        place: Place,
+        nonce: Nonce,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<(StoreRead, bool), PortError>> {
+        Box::pin(async move {
+            let lock = Stored {
+                epoch: place.0,
+                generation: place.1,
+                content: Content::Lock(nonce),
+            };
+            let mut set = redis::cmd("SET");
+            set.arg(self.keys().entry(&name)).arg(lock.encode());
+            set.arg("NX").arg("PX").arg(millis(ttl));
+
+            let [mget, head] = self.read_commands(&name);
+            let Ok(mut replies) = self.values().commands(entry_slot(&name), &[mget, head, set]).await else {
+                // A Redis that rejects writes, as when it is full, still serves reads.
+                return Ok((self.read(name).await?, false));
+            };
+            let is_set = replies.pop() == Some(Value::Okay);
+            let read = parse_read(name.slot().channel, replies).ok_or_else(|| unreadable(self.link().peer()))?;
+            let is_locked = is_set && read.head.is_some_and(|head| head.place() == place);
+            Ok((read, is_locked))
         })
     }
 
@@ -231,6 +257,15 @@ impl Store for RedisAdapter {
 }
 
 impl RedisAdapter {
+    /// Two commands with one key each, because Redis rejects a script with two keys while the slot migrates. The value
+    /// is read first, so that the log's head (its last entry) is not older than the value.
+    fn read_commands(&self, name: &EntryName) -> [Cmd; 2] {
+        // Unlike GET, MGET returns no error for a key of another type.
+        let mut mget = redis::cmd("MGET");
+        mget.arg(self.keys().entry(name));
+        [mget, head_command(&self.keys().log(name.slot().channel))]
+    }
+
     /// Begins a script call with the keys that `counters.lua` describes.
     fn counter_call<'a>(&self, script: &'a Script, CounterKey { name, group }: &CounterKey) -> Call<'a> {
         let keys = self.keys();

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_proto::fill::{HoldOutcome, LeaseOutcome};
+use authmesh_proto::fill::{HoldOutcome, LeaseOutcome, Place};
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, ScopeId};
 use authmesh_proto::log::Head;
 
@@ -40,6 +40,23 @@ pub trait Store: fmt::Debug + Send + Sync {
         replaced_value: Option<Vec<u8>>,
         ttl: Duration,
     ) -> BoxFuture<'_, Result<LeaseOutcome, PortError>>;
+
+    /// Saves the second round trip of [`Store::read`] and [`Store::lease`]. After the read, this may take the lock of a
+    /// name that has no value, if the name's log has the epoch and L2 generation `place`. Also returns whether it has
+    /// taken the lock, which the default never does.
+    ///
+    /// # Errors
+    /// When the read failed; the lock may have been taken.
+    fn read_and_lease(
+        &self,
+        name: EntryName,
+        place: Place,
+        nonce: Nonce,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<(StoreRead, bool), PortError>> {
+        let _ = (place, nonce, ttl);
+        Box::pin(async move { Ok((self.read(name).await?, false)) })
+    }
 
     /// Saves the second round trip of [`Store::lease`] and [`Store::store`]. If the lock is free, and `head` is still
     /// the head of the name's log, this may store the value for `ttl`, and then returns `None`. Otherwise it acts as

@@ -270,6 +270,13 @@ impl Fill {
         self.on_hold
     }
 
+    /// Whether a miss in L2 leads to [`Action::AcquireLock`] on a coherent node. The caller may then send its request
+    /// for the lock right behind the read.
+    #[must_use]
+    pub const fn locks_after_miss(&self) -> bool {
+        !self.on_hold && self.lock_place.is_none() && self.waited_for.len() < self.config.max_waits
+    }
+
     /// Whether the fill has ended and has no action left.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -397,8 +404,7 @@ impl Fill {
             L2Lookup::OnHold => self.on_hold = true,
         }
 
-        let needs_lock = is_coherent && !self.on_hold && self.lock_place.is_none();
-        if needs_lock && self.waited_for.len() < self.config.max_waits {
+        if is_coherent && self.locks_after_miss() {
             self.state = FillState::Locking;
             self.actions.push_back(Action::AcquireLock(outdated));
         } else {

@@ -14,7 +14,7 @@ use crate::server::Server;
 const TTL: Duration = Duration::from_secs(600);
 const LOCK_TTL: Duration = Duration::from_secs(60);
 
-fn record(head: &Head, byte: u8) -> Vec<u8> {
+pub(crate) fn record(head: &Head, byte: u8) -> Vec<u8> {
     let content = Content::Record {
         expires: u64::MAX,
         sealed: vec![byte; 64],

@@ -9,6 +9,7 @@ mod cluster;
 mod conformance;
 mod demoted;
 mod faults;
+mod fills;
 mod fixture;
 mod hosted;
 mod hostile;

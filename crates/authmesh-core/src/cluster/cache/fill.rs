@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, refresh_lock_name};
+use authmesh_proto::fill::{self, Action, Fill, FillConfig, Input, LeaseOutcome, Place, refresh_lock_name};
 use authmesh_proto::freshness::Version;
 use authmesh_proto::ident::{EntryName, Nonce};
 use authmesh_proto::time::Moment;
@@ -13,9 +13,11 @@ use tokio::time::Instant;
 
 use super::flight::{FlightHandle, Progress};
 use super::loader::passes_filter;
+use super::lock_guard::LockGuard;
 use super::records::L2Lookup;
 use super::{Cache, CacheState, CacheValue, Entry, FillCapture, Loader, PreparedValue, ValueFilter};
 use crate::base::error::CacheError;
+use crate::ports::StoreRead;
 
 impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
     pub(super) async fn fill<T: Loader<V, E>, E: Send + Sync>(
@@ -38,6 +40,7 @@ impl<V: Serialize + DeserializeOwned + Send + Sync + 'static> Cache<V> {
             began: Instant::now(),
             captured: FillCapture::default(),
             old,
+            early_lock: None,
         };
         let result = run.execute(loader).await;
 
@@ -61,6 +64,8 @@ struct FillRun<'a> {
     captured: FillCapture,
     /// The entry that this fill refreshes.
     old: Option<Arc<Entry>>,
+    /// The lock that the last read of L2 has taken. It is released unless the machine's next action requests it.
+    early_lock: Option<(Place, LockGuard<'a>)>,
 }
 
 impl FillRun<'_> {
@@ -81,6 +86,13 @@ impl FillRun<'_> {
         let mut l2_hit = None;
         while let Some(action) = self.machine.poll() {
             let lock_name = self.machine.lock_name(self.name);
+            let is_own_lock = matches!(action, Action::AcquireLock(_)) && lock_name == self.name;
+            if let Some(((epoch, generation), guard)) = self.early_lock.take().filter(|_| is_own_lock) {
+                guard.dismiss();
+                self.handle(Input::LockAttempted(Some(LeaseOutcome::Taken(epoch, generation))));
+                continue;
+            }
+
             match action {
                 Action::ReadL2 => l2_hit = self.read_l2(&mut loader).await,
                 Action::AcquireLock(outdated) => {
@@ -155,14 +167,17 @@ impl FillRun<'_> {
     }
 
     /// Tells the machine what L2 has. Returns the entry if that ends the fill.
-    async fn read_l2<V, E>(&mut self, loader: &mut impl Loader<V, E>) -> Option<Arc<Entry>>
+    async fn read_l2<V, T, E>(&mut self, loader: &mut T) -> Option<Arc<Entry>>
     where
         V: DeserializeOwned + Send + Sync + 'static,
+        T: Loader<V, E>,
     {
         let shared = self.shared;
         self.captured = shared.capture();
         let mut hit = None;
-        let lookup = match shared.read_l2::<V>(&self.name).await {
+        let name = self.name;
+        let lookup = shared.read_l2_by::<V>(&name, self.request_value::<V, T, E>()).await;
+        let lookup = match lookup {
             L2Lookup::Valid(value, _) if self.is_sufficient(&value, loader.value_filter().as_ref()) => {
                 shared.counters.l2.add();
                 hit = Some(shared.keep_in_l1(&self.name, self.captured.version, &value));
@@ -193,6 +208,20 @@ impl FillRun<'_> {
             coherent: shared.node.coherence().is_coherent(),
         });
         hit
+    }
+
+    /// Reads the key, and takes its lock in the same round trip if the machine would request it after a miss.
+    async fn request_value<V, T: Loader<V, E>, E>(&mut self) -> Option<StoreRead> {
+        let node = &self.shared.node;
+        let head = node.machine().log_reader().watermark(self.name.slot().channel);
+        let Some(head) = head.filter(|_| !T::LIMITS_LOADS && self.machine.locks_after_miss()) else {
+            return node.l2.read(self.name).await;
+        };
+
+        let (place, nonce, ttl) = (head.place(), self.machine.nonce(), FillConfig::DEFAULT.lock_ttl);
+        let (read, is_locked) = node.l2.read_and_lock(self.name, place, nonce, ttl).await?;
+        self.early_lock = is_locked.then(|| (place, LockGuard::new(node, self.name, nonce)));
+        Some(read)
     }
 
     fn is_sufficient<V: 'static>(&self, value: &PreparedValue, filter: Option<&ValueFilter<V>>) -> bool {

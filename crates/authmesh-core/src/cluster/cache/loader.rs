@@ -23,6 +23,9 @@ pub(crate) trait Loader<V, E>: Send + 'static {
     /// A permit to load, which limits concurrent loads. Dropping it releases the permit.
     type Permit: Send;
 
+    /// Whether [`Self::admit`] can wait or fail. Otherwise the lock is requested together with the read of L2.
+    const LIMITS_LOADS: bool = false;
+
     /// The filter for cached values. A value that fails it is loaded again. `None` accepts all values.
     fn value_filter(&self) -> Option<ValueFilter<V>> {
         None

@@ -14,6 +14,7 @@ use authmesh_proto::node::{self, L2Read, L2Validity};
 use authmesh_proto::record::{Content, Record, RecordError, Stored, TagPosition};
 use authmesh_proto::time::Unix;
 use authmesh_proto::write::insert_if_absent::EXPIRY_ROUNDING_SECS;
+use futures_util::future::join;
 use serde::de::DeserializeOwned;
 
 use super::{CacheState, FillCapture, PreparedValue};
@@ -80,10 +81,23 @@ impl CacheState {
     where
         V: DeserializeOwned + Send + Sync + 'static,
     {
+        self.read_l2_by::<V>(name, self.node.l2.read(*name)).await
+    }
+
+    /// Like [`Self::read_l2`], with the caller's own request to L2. It is not sent if L2 cannot be used.
+    pub(super) async fn read_l2_by<V>(
+        &self,
+        name: &EntryName,
+        request: impl Future<Output = Option<StoreRead>>,
+    ) -> L2Lookup<PreparedValue>
+    where
+        V: DeserializeOwned + Send + Sync + 'static,
+    {
         if !self.may_read_l2() {
             return L2Lookup::Unavailable;
         }
-        let (variant, (record, lifespan), bytes): (fn(_, _) -> _, _, _) = match self.read_record(name).await {
+        let (variant, (record, lifespan), bytes): (fn(_, _) -> _, _, _) = match self.read_record_by(name, request).await
+        {
             L2Lookup::Valid(record, bytes) => (L2Lookup::Valid, record, bytes),
             L2Lookup::Ending(record, bytes) => (L2Lookup::Ending, record, bytes),
             L2Lookup::Void(bytes) => return L2Lookup::Void(bytes),
@@ -116,12 +130,20 @@ impl CacheState {
     /// Reads a record. It is valid if the node has applied the whole revocation log, and the record has the log's
     /// current place, can be decrypted, is not too old, and has no invalidated tag.
     pub(super) async fn read_record(&self, name: &EntryName) -> L2Lookup<(Record, Lifespan)> {
+        self.read_record_by(name, self.node.l2.read(*name)).await
+    }
+
+    async fn read_record_by(
+        &self,
+        name: &EntryName,
+        request: impl Future<Output = Option<StoreRead>>,
+    ) -> L2Lookup<(Record, Lifespan)> {
         let node = &*self.node;
         let mut catch_up = CatchUp::begin(node);
         catch_up.find_lagging_channel(name, &[]).await;
         let read = node.machine().begin_read(node.now(), *name);
         let Some(read) = read else { return L2Lookup::Unavailable };
-        let (head, value) = match node.l2.read(*name).await {
+        let (head, value) = match request.await {
             Some(StoreRead {
                 head: Some(head),
                 value: Some(value),
@@ -264,19 +286,18 @@ impl CacheState {
         record: Option<NewRecord>,
     ) {
         let l2 = &self.node.l2;
-        let is_refresh = old_record.is_some();
+        let end_refresh = || l2.release_lock(refresh_lock_name(name), nonce);
         match (old_record, record) {
             (None, Some(record)) => _ = l2.store(name, nonce, record).await,
             (None, None) => l2.release_lock(name, nonce).await,
-            (Some(old_record), Some(record)) => _ = l2.replace(name, old_record, record).await,
+            // One round trip. If the release overtakes the record, another node at worst loads the value again.
+            (Some(old_record), Some(record)) => _ = join(l2.replace(name, old_record, record), end_refresh()).await,
             // Deletes the old record, which must not be served stale now that the source has a newer value.
             (Some(old_record), None) => {
                 self.acquire_lock(&name, nonce, Some(old_record)).await;
                 l2.release_lock(name, nonce).await;
+                end_refresh().await;
             }
-        }
-        if is_refresh {
-            l2.release_lock(refresh_lock_name(name), nonce).await;
         }
     }
 

@@ -77,7 +77,7 @@ impl<R: Row> Slots<R> {
     }
 
     /// The row with this key or alias, unless it has left the index.
-    #[inline]
+    #[inline(always)]
     pub(super) fn find(&mut self, key: &RowKey) -> Option<&Arc<R>> {
         let first_slot = Self::set_number(key) * WAYS;
         let set = self.slots.get_mut(first_slot..)?.first_chunk_mut::<WAYS>()?;

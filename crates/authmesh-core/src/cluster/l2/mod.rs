@@ -8,6 +8,7 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use authmesh_proto::fill::Place;
 use authmesh_proto::ident::{ChannelId, EntryName, Nonce, ScopeId};
 use authmesh_proto::log::Head;
 use authmesh_proto::write::insert::LOCK_TTL;
@@ -84,6 +85,18 @@ impl L2 {
         self.call("read", name, Skip::IfHanging, self.store.read(name))
             .await
             .ok()
+    }
+
+    /// Also returns whether the read has taken the single-flight lock.
+    pub(crate) async fn read_and_lock(
+        &self,
+        name: EntryName,
+        place: Place,
+        nonce: Nonce,
+        ttl: Duration,
+    ) -> Option<(StoreRead, bool)> {
+        let call = self.store.read_and_lease(name, place, nonce, ttl);
+        self.call("read", name, Skip::IfHanging, call).await.ok()
     }
 
     /// Whether the channel's shard responds now, whichever call has timed out before.

@@ -291,6 +291,8 @@ impl ProviderRequest {
 impl Loader<ProviderResponse, ProviderError> for ProviderRequest {
     type Permit = CallPermit;
 
+    const LIMITS_LOADS: bool = true;
+
     fn value_filter(&self) -> Option<ValueFilter<ProviderResponse>> {
         self.l2_filter.clone()
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use authmesh_core::ports::{
     BoxFuture, CounterAccess, CounterKey, HoldOutcome, LeaseOutcome, PortError, Store, StoreRead,
 };
+use authmesh_core::proto::fill::Place;
 use authmesh_core::proto::ident::{ChannelId, EntryName, Nonce, ScopeId};
 use authmesh_core::proto::log::Head;
 
@@ -32,6 +33,17 @@ impl<T: Store + ?Sized> Store for Faulty<T> {
         };
         let forward = move || self.inner.lease(name, nonce, replaced_value.clone(), ttl);
         Box::pin(self.faults.request(call, forward))
+    }
+
+    /// Only reads, so that a fault can strike between the read and the lock.
+    fn read_and_lease(
+        &self,
+        name: EntryName,
+        _: Place,
+        _: Nonce,
+        _: Duration,
+    ) -> BoxFuture<'_, Result<(StoreRead, bool), PortError>> {
+        Box::pin(async move { Ok((self.read(name).await?, false)) })
     }
 
     /// Always takes the lock, so that a fault can strike between the lock and the store.
