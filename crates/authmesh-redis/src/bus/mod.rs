@@ -251,7 +251,7 @@ impl Subscription {
     }
 
     /// Makes one attempt to subscribe to the missing channels, at all primaries concurrently. Returns whether any
-    /// server replied, and the error if channels are still missing.
+    /// channel is newly subscribed, and the error if channels are still missing.
     async fn subscribe_missing(&mut self, map: &SlotMap) -> (bool, Option<PortError>) {
         self.retire_unusable(map);
         let (missing, mut error) = self.missing_subscriptions(map);
@@ -285,7 +285,7 @@ impl Subscription {
         while let Some(result) = tasks.join_next().await {
             match result.unwrap_or_else(|_| Err(PortError::Unavailable("the process is shutting down".into()))) {
                 Ok((address, SubscribeOutcome { connection, replies })) => {
-                    made_progress = true;
+                    made_progress |= replies.iter().any(|(_, result)| result.is_ok());
                     if let Some(connection) = connection {
                         self.connections.insert(address.clone(), connection);
                     }

@@ -1,8 +1,9 @@
 //! What the adapter reports for the node's list of problems.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use authmesh_core::ports::{Bus as _, Log as _};
+use authmesh_proto::ident::CHANNELS;
 
 use crate::demoted::pair;
 use crate::fixture::{commit_ok, eventually, invalidation, subscribe};
@@ -29,6 +30,28 @@ async fn denied_pubsub_is_reported_until_it_is_allowed() {
         adapter.current_error().is_none()
     })
     .await;
+}
+
+#[tokio::test]
+#[ignore = "needs Redis"]
+async fn rejected_subscriptions_are_retried_with_backoff() {
+    const ATTEMPTS: usize = 7;
+    let (server, adapter) = Server::connected().await;
+    let _notifications = subscribe(&adapter).await;
+    let began = Instant::now();
+    // This also closes the subscriber's connection.
+    server.cli(&["ACL", "SETUSER", "default", "resetchannels"]);
+
+    eventually("the adapter keeps trying", async || {
+        let errors = server.cli(&["INFO", "errorstats"]);
+        let count = errors
+            .lines()
+            .find_map(|line| line.strip_prefix("errorstat_NOPERM:count="));
+        count.is_some_and(|count| count.trim().parse::<usize>().unwrap() >= ATTEMPTS * CHANNELS)
+    })
+    .await;
+    // The delays begin at 50 ms, and double up to a second.
+    assert!(began.elapsed() > Duration::from_secs(2), "{:?}", began.elapsed());
 }
 
 #[tokio::test]
