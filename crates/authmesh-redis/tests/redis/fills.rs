@@ -79,12 +79,10 @@ async fn a_reader_with_another_generation_gets_no_lock_and_blocks_nobody() {
 #[ignore = "needs Redis"]
 async fn a_load_runs_one_script_and_shares_its_value() {
     const KEYS: usize = 200;
-    let (server, adapter) = Server::connected().await;
+    let server = Server::start().await;
     let issuer = TestIssuer::new();
-    let meshes = [
-        node("a", adapter.clone(), &issuer).await,
-        node("b", adapter, &issuer).await,
-    ];
+    let start = async |name| node(name, RedisAdapter::connect(server.config()).await.unwrap(), &issuer).await;
+    let meshes = [start("a").await, start("b").await];
     let namespace = Namespace::new("numbers").lifetime(TTL);
     let [a, b] = meshes
         .each_ref()
