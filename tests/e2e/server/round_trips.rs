@@ -56,7 +56,7 @@ async fn a_complete_receipt_takes_two_round_trips() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_put_replaces_a_counter_in_two_round_trips() {
+async fn a_put_takes_two_round_trips_and_resets_a_counter_only_if_it_succeeds() {
     let cluster = Cluster::start().await;
     let rounds = Rounds(Instant::now());
     let relay = rounds.relay_to(cluster.redis.address()).await;
@@ -72,21 +72,26 @@ async fn a_put_replaces_a_counter_in_two_round_trips() {
 
     let url = api.url("/v1/cache/visits/alice");
     let call = async |request: RequestBuilder| send(request.bearer_auth(credential)).await.status;
+    let put = async || call(http().put(&url).json(&"many")).await;
+    eventually("a PUT takes two rounds", async || {
+        tokio::time::sleep(rounds.time_until_next()).await;
+        let first = rounds.current();
+        put().await == 204 && rounds.current() - first <= 2
+    })
+    .await;
+
     let has_counter = || {
         let keys = cluster.redis.cli(&["KEYS", "*}:c:*"]);
         keys.lines()
             .any(|key| key.contains(":c:") && !key.contains(":c:clear:"))
     };
-    eventually("a PUT takes two rounds", async || {
-        call(http().delete(&url)).await;
-        call(http().post(format!("{url}/increment"))).await;
-        let had_counter = has_counter();
+    call(http().delete(&url)).await;
+    assert_eq!(call(http().post(format!("{url}/increment"))).await, 200);
+    cluster.redis.cli(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert_eq!(put().await, 503);
+    assert!(has_counter());
 
-        tokio::time::sleep(rounds.time_until_next()).await;
-        let first = rounds.current();
-        let status = call(http().put(&url).json(&"many")).await;
-        had_counter && status == 204 && rounds.current() - first <= 2
-    })
-    .await;
+    cluster.redis.cli(&["CONFIG", "SET", "maxmemory", "0"]);
+    eventually("a PUT succeeds again", async || put().await == 204).await;
     assert!(!has_counter());
 }

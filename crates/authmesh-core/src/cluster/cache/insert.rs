@@ -8,13 +8,13 @@ use authmesh_proto::write::{Delivery, LockReply};
 use futures_util::future::{OptionFuture, join};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::invalidate::InvalidationResult;
 use super::lock_guard::LockGuard;
 use super::{Cache, CacheState, CacheValue, FillCapture, PreparedValue};
 use crate::base::error::CacheError;
-use crate::cluster::l2::{L2_TIMEOUT, RedisState};
+use crate::cluster::l2::RedisState;
 use crate::cluster::node::{COMMIT_WAIT, CatchUp};
 use crate::ports::BoxFuture;
 
@@ -115,11 +115,12 @@ impl CacheState {
                 Action::StoreOrLock(delivery) => {
                     lock = Some(LockGuard::new(node, name, nonce));
                     let request = self.store_or_lock(name, nonce, &captured, value, delivery);
-                    // The reset must follow the value, which refuses later increments. It can share the round trip.
-                    let reset = needs_reset && delivery == Delivery::InLog;
-                    let reset = reset.then(|| timeout(L2_TIMEOUT, self.reset_counter(name)));
-                    let (reply, reset) = join(request, OptionFuture::from(reset)).await;
-                    needs_reset &= !matches!((&reply, reset), (LockReply::Stored, Some(Ok(Ok(_)))));
+                    // Most keys have no counter, and a read behind the value shows that in the same round trip. A reset
+                    // there would also delete the counter if the value is refused.
+                    let counter = needs_reset && delivery == Delivery::InLog;
+                    let counter = counter.then(|| node.l2.read_counter(self.counter_key(name)));
+                    let (reply, counter) = join(request, OptionFuture::from(counter)).await;
+                    needs_reset &= !matches!((&reply, counter), (LockReply::Stored, Some(Ok(None))));
                     Input::LockReplied(reply)
                 }
                 Action::Store(place) => {
