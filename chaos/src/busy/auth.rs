@@ -215,7 +215,11 @@ impl AuthClient {
             self.site.request(target, Method::POST, "/sign-out")
         };
 
-        let user = json!({"issuer": self.issuer(kind), "subject": subject(token.user), "wait_for_next_second": false});
+        let mut user = json!({"issuer": self.issuer(kind), "subject": subject(token.user)});
+        // The client libraries have no such option.
+        if !self.site.workers.contains(&target) {
+            user["wait_for_next_second"] = false.into();
+        }
         let began = Instant::now();
         let response = send(request.json(&user)).await;
         let (receipt, failure) = match response.and_then(require_success).map(|response| response.json()) {
