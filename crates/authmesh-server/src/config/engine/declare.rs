@@ -54,6 +54,7 @@ macro_rules! settings {
         }
     ) => {
         $(#[doc = $about])+
+        #[allow(rustdoc::bare_urls, reason = "the comments are also the manual's text, and quote example values")]
         #[derive(Debug, Clone, PartialEq)]
         pub struct $name {
             $($(#[doc = $doc])+ pub $field: $type,)+
