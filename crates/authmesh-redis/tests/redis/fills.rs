@@ -92,7 +92,8 @@ async fn a_load_runs_one_script_and_shares_its_value() {
         eventually("the node is coherent", async || accepts(mesh, &token).await).await;
     }
 
-    let scripts = || count_calls(&server.cli(&["INFO", "commandstats"]), "eval");
+    // Each script for an entry runs one GET. The hundreds of scripts that a new node runs for its logs have none.
+    let scripts = || count_calls(&server.cli(&["INFO", "commandstats"]), "get");
     let before = scripts();
     for key in 0..KEYS {
         let load = move || async move { Ok::<_, Infallible>(key) };
@@ -102,6 +103,6 @@ async fn a_load_runs_one_script_and_shares_its_value() {
         eventually("the other node has the value", async || b.exists(key.to_string()).await).await;
     }
     let ran = scripts() - before;
-    // The nodes run a few scripts of their own.
+    // The nodes also store a few entries of their own.
     assert!(ran < KEYS * 2, "{ran} scripts");
 }
