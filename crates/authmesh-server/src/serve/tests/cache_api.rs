@@ -103,6 +103,8 @@ async fn reads_of_many_namespaces_block_no_other_namespace() {
     for tenant in 0..1100 {
         let path = format!("tenant-{tenant}/settings");
         assert_eq!(client.send("GET", &path, &[], "").await.0, 404);
+        // These requests use no socket and never wait, but the node needs this thread to renew its lease.
+        tokio::task::yield_now().await;
     }
     for invalidation in ["profiles/alice", "profiles?tag=acme", "profiles"] {
         assert_eq!(client.send("PUT", "profiles/alice?tag=acme", &[], "1").await.0, 204);
