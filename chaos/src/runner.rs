@@ -7,6 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use authmesh_test_support::repository;
 use authmesh_test_support::rng::Rng;
 use serde::{Deserialize, Serialize};
 
@@ -639,6 +640,8 @@ impl RunningScenario {
         if !self.outcome.passed() {
             let logs = self.deployment.fleet.write_logs();
             self.deployment.workers.write_logs(&logs);
+            // The report is published, so it must not name the folder of the checkout.
+            let logs = logs.strip_prefix(repository::root()).unwrap_or(&logs);
             self.report_violation("logs", format!("the logs are in {}", logs.display()));
         }
         self.outcome
