@@ -8,6 +8,7 @@ use super::*;
 use crate::ident::EntryName;
 use crate::statement::StatementBody;
 
+mod alone;
 mod batches;
 mod bootstrap;
 mod crashes;
