@@ -258,6 +258,8 @@ async fn a_damaged_file_is_set_aside_and_its_good_parts_count() {
         let cluster = Cluster::new();
         let b = node("b", &cluster, &issuer).await;
         let a = keeping("a", &path, &cluster, &issuer).await;
+        // Until then, the node leaves the file alone.
+        until("a is coherent", || a.health().coherent).await;
         assert_eq!(revocations_and_unopened(&a), (revocations, 1), "{what}");
         b.shutdown().await;
         a.shutdown().await;
