@@ -155,7 +155,15 @@ impl Node {
                     gossip.waits_for.join(", ")
                 ));
             } else if gossip.members > 0 && !gossip.coherent_by_gossip {
-                causes.push("some members do not respond to gossip".to_owned());
+                let needs_only_redis = self
+                    .machine()
+                    .gossip()
+                    .is_some_and(|gossip| gossip.needs_redis() && gossip.members().all(|(_, is_up, _)| is_up));
+                let cause = match needs_only_redis {
+                    true => "fewer than two nodes have joined the cluster, so gossip cannot replace Redis",
+                    false => "some members do not respond to gossip",
+                };
+                causes.push(cause.to_owned());
             }
         }
         if !causes.is_empty() {
