@@ -4,11 +4,11 @@ use std::hash::Hash as _;
 use std::rc::Rc;
 use std::time::Duration;
 
-use authmesh_proto::gossip;
 use authmesh_proto::gossip::message::Item;
+use authmesh_proto::gossip::{self, Census};
 use authmesh_proto::ident::{ChannelId, EntryName, Position, ScopeId, StatementId};
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::node::{self, Action, CallResult, Heads, Input, Invalidation, Members, NodeMachine};
+use authmesh_proto::node::{self, Action, CallResult, Heads, Input, Invalidation, Members, Message, NodeMachine};
 use authmesh_proto::statement::{KINDS, Statement, StatementBody};
 use authmesh_proto::time::{Moment, Now};
 
@@ -150,8 +150,13 @@ impl<'a> World<'a> {
         act(&mut node.machine, now, &node.shared);
         self.take_effect(n);
         while let Some(action) = self.node(n).machine.poll() {
-            if let Action::Call(id, call) = action {
-                self.call(n, id, call);
+            match action {
+                Action::Call(id, call) => self.call(n, id, call),
+                // A node joins only after a census. There are no seeds, so it finds nothing.
+                Action::Send(Message::Census(_)) => {
+                    self.handle(n, Input::Gossip(gossip::Input::Census(Some(Census::default()))));
+                }
+                _ => {}
             }
         }
     }
