@@ -1,4 +1,4 @@
-"""The WSGI part of `service_streams`. It imports no library, because uWSGI may embed another version of Python."""
+"""The WSGI part of `service_streams`."""
 
 from authmesh import wsgi
 from authmesh.testing import FakeMesh

@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -19,6 +20,14 @@ from support import NODES, issue, recipe, revoke
 
 CLIENT = {"protocolVersion": "2025-06-18", "capabilities": {}, "clientInfo": {"name": "test", "version": "1"}}
 CUT = (http.client.IncompleteRead, ConnectionResetError)
+
+
+def uwsgi_embeds_this_version():
+    """The package needs a compiled library, which loads only in the version of Python that has installed it."""
+    if not shutil.which("uwsgi_python3"):
+        return False
+    version = subprocess.run(["uwsgi_python3", "--python-version"], capture_output=True, text=True, check=True).stdout
+    return version.startswith(f"{sys.version_info.major}.{sys.version_info.minor}.")
 
 
 def command_line(server, descriptor, app):
@@ -94,7 +103,7 @@ class ServerTest(TestCase):
         self.serve("gunicorn", "service_streams_wsgi:wsgi_app")
         self.assert_cut("/")
 
-    @skipUnless(shutil.which("uwsgi_python3"), "uwsgi_python3 is not installed")
+    @skipUnless(uwsgi_embeds_this_version(), "uwsgi_python3 is not installed for this version of Python")
     def test_a_cut_response_is_incomplete_in_uwsgi(self):
         self.serve("uwsgi", "service_streams_wsgi:wsgi_app", errors="ERROR")
         self.assert_cut("/")
@@ -109,7 +118,8 @@ class ServerTest(TestCase):
         events = self.request("/events", token)
         self.assertEqual(events.readline(), b": tick\n")
         revoke(user)
-        self.assertEqual({each.fp.read(4) for each in sockets}, {b"\x88\x02" + (3000).to_bytes(2, "big")})
+        # The length of a close frame varies, because only Daphne 4.3 and newer send the reason after the code.
+        self.assertEqual({struct.unpack("!BxH", each.fp.read(4)) for each in sockets}, {(0x88, 3000)})
         self.assertRaises(CUT, events.read, 2400)
 
     @skipUnless(sys.version_info >= (3, 10), "the MCP SDK needs Python 3.10")
