@@ -282,6 +282,9 @@ async fn compare(transport: Transport, delays: [(Op, Duration); 2], steps: Vec<(
         for (op, delay) in delays {
             peer.wire.faults().on(op).delay(delay);
         }
+        // If an audit reads a table while a tag's invalidation is being committed, the node commits that invalidation
+        // again. The tag's values then miss once more, at a time that the model cannot predict.
+        peer.wire.faults().on(Op::Load).fail();
     }
 
     let mut model = Model::default();
