@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use authmesh_proto::gossip::{Action, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
+use authmesh_proto::gossip::{Action, Census, Gossip, GossipConfig, Input, MemberInfo, Registered, Speaks};
 use authmesh_proto::ident::{EntryName, Origin, StatementId};
 use authmesh_proto::revocations::RevocationTable;
 use authmesh_proto::statement::{KINDS, Statement, StatementBody};
@@ -113,6 +113,8 @@ enum SpreadEvent {
     Timer,
     /// The node reads from Redis, as it does every second.
     ReadRedis,
+    /// A census ends. There are no seeds, and no node has stopped, so it finds nothing.
+    Census,
 }
 
 struct SpreadNode {
@@ -205,6 +207,7 @@ impl Cluster {
                     self.transmit(to.node, to.by_stream, bytes, event);
                 }
             }
+            Action::TakeCensus(_) => self.schedule(self.now + MS, node, SpreadEvent::Census),
             Action::Apply(_) => self.nodes[node].applied_at = Some(self.now),
             Action::Confirmed { everywhere: true, .. } => self.confirmed_at = self.confirmed_at.or(Some(self.now)),
             _ => {}
@@ -248,6 +251,7 @@ impl Cluster {
                 // `execute` takes the requester when it responds. If it is still here, the response was too large.
                 self.report.oversized += u64::from(self.requester.take().is_some());
             }
+            SpreadEvent::Census => self.input(node, Some(Input::Census(Some(Census::default())))),
             SpreadEvent::ReadRedis => {
                 if self.nodes[node].has_redis {
                     let now = local_time(self.now).boot;
