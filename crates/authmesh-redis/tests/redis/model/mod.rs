@@ -26,6 +26,9 @@ use crate::server::{Server, new_cluster};
 
 /// The smallest log that the adapter allows, so that it is trimmed soon.
 const LOG_ENTRIES: usize = 128;
+/// The kinds of responses that occur only while a slot migrates.
+const MIGRATION_KINDS: [&str; 2] = ["log-only", "rejected"];
+const MAX_EXTRA_THOUSANDS: usize = 3;
 
 /// The real Redis and the model, which have received the same commands.
 struct Comparison {
@@ -67,6 +70,11 @@ impl Comparison {
         self.compare(&Op::Read(channel(), LOG_START)).await;
     }
 
+    fn missing_kinds(&self) -> Vec<&'static str> {
+        let kinds = Reply::KINDS.into_iter();
+        kinds.filter(|kind| !self.seen.contains(kind)).collect()
+    }
+
     async fn compare(&mut self, op: &Op) {
         let actual = redis_reply(&self.adapter, op).await;
         let head = Store::read(&*self.adapter, entry(0)).await.unwrap().head;
@@ -106,7 +114,7 @@ impl Comparison {
     }
 }
 
-/// Runs 1,000 commands for each seed. Redis loses all its data once in between.
+/// Runs at least 1,000 commands for each seed. Redis loses all its data once in between.
 async fn compare_on_one_server(seeds: std::ops::Range<u64>) {
     let server = Server::start().await;
     for seed in seeds {
@@ -118,8 +126,15 @@ async fn compare_on_one_server(seeds: std::ops::Range<u64>) {
             comparison.compare(&op).await;
         }
         comparison.run(800).await;
-        let missing = Reply::KINDS.iter().filter(|kind| !comparison.seen.contains(*kind));
-        assert_eq!(missing.collect::<Vec<_>>(), [&"log-only", &"rejected"], "seed {seed}");
+
+        // Some seeds need more commands to draw a rare kind of response.
+        for _ in 0..MAX_EXTRA_THOUSANDS {
+            if comparison.missing_kinds() == MIGRATION_KINDS {
+                break;
+            }
+            comparison.run(1000).await;
+        }
+        assert_eq!(comparison.missing_kinds(), MIGRATION_KINDS, "seed {seed}");
     }
 }
 
