@@ -207,7 +207,7 @@ pub struct Fault {
     began: Instant,
 }
 
-async fn catch_panic(work: impl Future<Output = ()>) -> Result<(), String> {
+pub(crate) async fn catch_panic(work: impl Future<Output = ()>) -> Result<(), String> {
     let mut work = pin!(work);
     let guarded = poll_fn(|context| {
         let poll = catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context)));

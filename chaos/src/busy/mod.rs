@@ -25,6 +25,7 @@ mod values;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -48,7 +49,7 @@ use self::values::CHECK_AGES;
 use crate::checker::quantile;
 use crate::deployment::{ClusterSpec, Network, RedisAccess};
 use crate::history::EventKind;
-use crate::runner::{LEASE, RunningScenario, Scenario};
+use crate::runner::{LEASE, RunningScenario, Scenario, catch_panic};
 use crate::scenarios::scenario;
 use crate::token_database::TokenDatabase;
 
@@ -144,9 +145,10 @@ async fn run(scenario: &mut RunningScenario) {
         diagnostics,
         faults: Vec::new(),
     };
-    let calm_rates = run.run_calm_phase().await;
-    for phase in phases {
-        run.run_phase(phase, calm_rates).await;
+    if let Err(message) = catch_panic(run.run_phases(phases)).await {
+        // Without the pending sign-outs in the history, the checker would report the rejection of their tokens.
+        run.traffic.stop().await;
+        resume_unwind(Box::new(message));
     }
     run.finish().await;
 }
@@ -167,6 +169,13 @@ struct Reading {
 }
 
 impl Run<'_> {
+    async fn run_phases(&mut self, phases: Vec<Phase>) {
+        let calm_rates = self.run_calm_phase().await;
+        for phase in phases {
+            self.run_phase(phase, calm_rates).await;
+        }
+    }
+
     async fn run_calm_phase(&mut self) -> Rates {
         self.diagnostics.begin_phase("calm");
         sleep(SETTLING_TIME).await;

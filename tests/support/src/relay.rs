@@ -147,9 +147,7 @@ impl Relay {
 async fn accept(listener: TcpListener, state: Arc<Mutex<RelayState>>, new_filter: Box<dyn Fn() -> Filter + Send>) {
     let mut connections = JoinSet::new();
     for number in 0.. {
-        let Ok((client, _)) = listener.accept().await else {
-            return;
-        };
+        let (client, _) = listener.accept().await.expect("could not accept on loopback");
         connections.spawn(serve(number, client, Arc::clone(&state), new_filter()));
         while connections.try_join_next().is_some() {}
     }

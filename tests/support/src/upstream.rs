@@ -44,7 +44,8 @@ impl Upstream {
         let task = tokio::spawn(async move {
             // Dropping the set also ends the connections.
             let mut connections = JoinSet::new();
-            while let Ok((connection, _)) = listener.accept().await {
+            loop {
+                let (connection, _) = listener.accept().await.expect("could not accept on loopback");
                 accepted.fetch_add(1, Ordering::Relaxed);
                 connections.spawn(serve(connection));
                 while connections.try_join_next().is_some() {}

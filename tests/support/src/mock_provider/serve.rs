@@ -57,7 +57,8 @@ fn listen(address: SocketAddr) -> TcpListener {
 
 async fn accept(listener: TcpListener, server: &Arc<MockServer>) {
     let mut connections = JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
+    loop {
+        let (stream, _) = listener.accept().await.expect("could not accept on loopback");
         // Otherwise, Nagle's algorithm delays short responses.
         let _ = stream.set_nodelay(true);
         server.state.lock().connections += 1;
