@@ -33,7 +33,6 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            target/CACHEDIR.TAG
             target/debug
             target/tools/go-cache
           key: ${{ runner.os }}-${{ matrix.phase }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
@@ -56,7 +55,6 @@ jobs:
         with:
           path: |
             ~/.cargo/registry
-            target/CACHEDIR.TAG
             target/debug
           key: ${{ runner.os }}-${{ steps.rust.outputs.version }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
       - name: Start nodes, and revoke tokens through a package

@@ -49,9 +49,9 @@ pub fn target_dir() -> PathBuf {
     let executable = std::env::current_exe().expect("path of the running test");
     executable
         .ancestors()
-        .find(|folder| folder.join("CACHEDIR.TAG").is_file())
-        .or_else(|| executable.ancestors().nth(3))
-        .expect("the test is in target/PROFILE/deps")
+        .find(|folder| folder.ends_with("debug") || folder.ends_with("release"))
+        .and_then(Path::parent)
+        .expect("the test is below target/debug or target/release")
         .to_owned()
 }
 
