@@ -2,18 +2,27 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::sync::OnceLock;
 
 use authmesh_testkit::Op;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
-use tracing::{Instrument as _, Level, Span, Subscriber};
+use tracing::{Dispatch, Instrument as _, Level, Span, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::pair::{Transport, pair_of};
 use super::*;
+
+/// While only one subscriber exists, `tracing` lets the first thread that reaches a span decide for all threads whether
+/// it is enabled. That thread may run another test, so a second subscriber must exist.
+fn subscribe(subscriber: impl Into<Dispatch>) -> DefaultGuard {
+    static SECOND: OnceLock<Dispatch> = OnceLock::new();
+    SECOND.get_or_init(|| Dispatch::new(tracing_subscriber::registry()));
+    tracing::dispatcher::set_default(&subscriber.into())
+}
 
 fn span_name() -> String {
     Span::current().metadata().map_or("none", |span| span.name()).to_owned()
@@ -26,7 +35,7 @@ async fn loaders_and_writes_keep_the_span_of_their_caller() {
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(Level::INFO)
         .with_writer(std::io::sink);
-    let _subscribed = tracing::subscriber::set_default(subscriber.finish());
+    let _subscribed = subscribe(subscriber.finish());
 
     let request = async {
         let loaded = cache
@@ -56,7 +65,7 @@ impl Recorder {
     fn start(level: LevelFilter) -> (Self, DefaultGuard) {
         let recorder = Self::default();
         let subscriber = tracing_subscriber::registry().with(level).with(recorder.clone());
-        (recorder, tracing::subscriber::set_default(subscriber))
+        (recorder, subscribe(subscriber))
     }
 
     fn take_started(&self) -> Vec<String> {
