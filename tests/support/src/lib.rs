@@ -22,6 +22,7 @@
 //! | [`netns`] | network namespaces with faults by iptables, if the system allows them |
 //! | [`dev`] | the binary under test in development mode, with the commands that it prints |
 //! | [`rng`] | reproducible random numbers |
+//! | [`logs`] | a subscriber for the events and spans of one test |
 //! | [`redis_cluster`] | a Redis Cluster with six nodes and faults |
 //! | [`packages`] | the installed packages for Node.js and Python, and services that use a package |
 //! | [`servers`] | the test service of each package, under each of its servers and frameworks |
@@ -58,6 +59,7 @@ pub mod gateway;
 pub mod gossip_proxy;
 pub mod guesses;
 pub mod idp;
+pub mod logs;
 pub mod manual;
 pub mod mock_provider;
 pub mod netns;

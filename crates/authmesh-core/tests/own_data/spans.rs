@@ -2,27 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
-use std::sync::OnceLock;
 
+use authmesh_test_support::logs::subscribe;
 use authmesh_testkit::Op;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::subscriber::DefaultGuard;
-use tracing::{Dispatch, Instrument as _, Level, Span, Subscriber};
+use tracing::{Instrument as _, Level, Span, Subscriber};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::pair::{Transport, pair_of};
 use super::*;
-
-/// While only one subscriber exists, `tracing` lets the first thread that reaches a span decide for all threads whether
-/// it is enabled. That thread may run another test, so a second subscriber must exist.
-fn subscribe(subscriber: impl Into<Dispatch>) -> DefaultGuard {
-    static SECOND: OnceLock<Dispatch> = OnceLock::new();
-    SECOND.get_or_init(|| Dispatch::new(tracing_subscriber::registry()));
-    tracing::dispatcher::set_default(&subscriber.into())
-}
 
 fn span_name() -> String {
     Span::current().metadata().map_or("none", |span| span.name()).to_owned()

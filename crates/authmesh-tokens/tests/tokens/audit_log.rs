@@ -3,17 +3,15 @@
 use std::fs;
 use std::sync::Arc;
 
+use authmesh_test_support::logs::subscribe;
 use authmesh_tokens::TokenId;
 use serde_json::Value;
 use tempfile::NamedTempFile;
-use tracing::Dispatch;
-use tracing::subscriber::{DefaultGuard, NoSubscriber, set_default};
+use tracing::subscriber::DefaultGuard;
 
 pub(crate) struct AuditLog {
     file: NamedTempFile,
     _guard: DefaultGuard,
-    /// With only one subscriber, `tracing` lets the first thread that reaches an event disable it for all threads.
-    _second_subscriber: Dispatch,
 }
 
 impl AuditLog {
@@ -22,8 +20,7 @@ impl AuditLog {
         let writer = Arc::new(file.reopen().unwrap());
         Self {
             file,
-            _second_subscriber: Dispatch::new(NoSubscriber::new()),
-            _guard: set_default(tracing_subscriber::fmt().json().with_writer(writer).finish()),
+            _guard: subscribe(tracing_subscriber::fmt().json().with_writer(writer).finish()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Gradual rollout and shadow mode, on a real node.
 
+use authmesh_test_support::logs::subscribe;
 use authmesh_testkit::ISSUER;
 use authmesh_tower::axum::Auth;
 use authmesh_tower::{AuthLayer, Protect as _, TokenSource};
@@ -75,7 +76,7 @@ async fn shadow_mode_refuses_tokens_of_a_removed_key() {
 async fn count_warnings(setup: &TestNode, outer: AuthLayer, inner: AuthLayer) -> usize {
     let log = tempfile::NamedTempFile::new().unwrap();
     let subscriber = tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish();
-    let _logging = tracing::subscriber::set_default(subscriber);
+    let _logging = subscribe(subscriber);
 
     let server = Server::behind(outer, get(async |_: Auth| "in").layer(inner)).await;
     let cookie = format!("session={}", setup.token(json!({})));

@@ -4,4 +4,5 @@
 
 mod calculations;
 mod embedded_settings;
+mod logs;
 mod mock_provider;

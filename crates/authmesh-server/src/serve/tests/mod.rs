@@ -21,6 +21,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use authmesh_core::memory::{Cluster, FixedKeys};
 use authmesh_core::{AuthMesh, KeyRing, Policy, Subject};
+use authmesh_test_support::logs::subscribe;
 use axum::Router;
 use axum::body::Body;
 use base64::Engine as _;
@@ -251,17 +252,6 @@ fn names(object: &Value) -> BTreeSet<&str> {
 
 fn header<'a>(response: &'a Response<Body>, name: &str) -> &'a str {
     response.headers().get(name).map_or("", |value| value.to_str().unwrap())
-}
-
-/// Subscribes to the events of this thread.
-///
-/// This also registers a second subscriber. With only one, tracing-core 0.1 decides about a call site by the first
-/// thread that reaches it, and a thread without a subscriber disables the site for all threads (`callsite.rs`,
-/// `has_just_one`).
-fn subscribe(subscriber: impl Into<tracing::Dispatch>) -> tracing::subscriber::DefaultGuard {
-    static SECOND: std::sync::OnceLock<tracing::Dispatch> = std::sync::OnceLock::new();
-    SECOND.get_or_init(|| tracing::Dispatch::new(tracing_subscriber::registry()));
-    tracing::dispatcher::set_default(&subscriber.into())
 }
 
 #[tokio::test]
