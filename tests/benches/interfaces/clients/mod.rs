@@ -44,7 +44,7 @@ impl Clients {
             (
                 Interface::Python,
                 spawn(
-                    command("python3")
+                    command(tools::python())
                         .args(["-B", "client.py"])
                         .env("PYTHONPATH", source("python")),
                 ),
