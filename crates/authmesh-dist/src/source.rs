@@ -3,7 +3,6 @@
 use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow};
 use serde::Deserialize;
@@ -114,7 +113,7 @@ impl Source {
     }
 
     pub(crate) fn rfc3339_timestamp(&self) -> String {
-        humantime::format_rfc3339(UNIX_EPOCH + Duration::from_secs(self.timestamp)).to_string()
+        (jiff::Timestamp::UNIX_EPOCH + std::time::Duration::from_secs(self.timestamp)).to_string()
     }
 
     /// The packages whose code is in the binary for a platform.

@@ -1,11 +1,13 @@
 //! Parses and formats durations and sizes. An error continues a sentence that begins with the name of the setting.
 //!
-//! The errors of `humantime` and `bytesize` repeat the input, which may be a misplaced secret, so they are replaced.
+//! The errors of `jiff` and `bytesize` repeat the input, which may be a misplaced secret, so they are replaced.
 
 use std::time::Duration;
 
-/// `humantime` panics if a sum is exactly 2^64 s, which takes a longer string.
-const MAX_DURATION_BYTES: usize = 20;
+use jiff::SpanRelativeTo;
+use jiff::fmt::friendly::SpanParser;
+
+const NOT_A_DURATION: &str = "is not a duration such as \"30s\", \"1h30m\" or \"1.5h\" (units: ms, s, m, h, d)";
 const OUT_OF_RANGE: &str = "is too large or too precise";
 /// Each unit that is printed, with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -20,17 +22,15 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Like [`parse_duration`], but also accepts what programs print, such as `59m59.999876543s`.
 pub fn parse_precise_duration(text: &str) -> Result<Duration, String> {
-    if text.len() > MAX_DURATION_BYTES {
-        return Err(format!(
-            "is longer than {MAX_DURATION_BYTES} bytes: use a duration such as \"30s\""
-        ));
-    }
-    match humantime::parse_duration(text) {
+    let span = SpanParser::new().parse_span(text);
+    match span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())) {
+        _ if text.parse::<u64>().is_ok() => Err(missing_duration_unit(text)),
+        // jiff would read `1,500s` as 1.5 s, and `1M` as a minute.
+        Ok(_) if text.contains(',') => Err(NOT_A_DURATION.into()),
         Ok(_) if text.contains('M') => Err("has the unit M, which means months: use m for minutes".into()),
-        Ok(duration) => Ok(duration),
-        Err(humantime::DurationError::NumberOverflow) => Err(OUT_OF_RANGE.into()),
-        Err(_) if text.parse::<u64>().is_ok() => Err(missing_duration_unit(text)),
-        Err(_) => Err("is not a duration such as \"30s\", \"1h30m\" or \"1.5h\" (units: ms, s, m, h, d)".into()),
+        Ok(duration) => duration.try_into().map_err(|_| NOT_A_DURATION.into()),
+        Err(error) if error.is_range() => Err(OUT_OF_RANGE.into()),
+        Err(_) => Err(NOT_A_DURATION.into()),
     }
 }
 
@@ -127,7 +127,14 @@ mod tests {
 
     #[test]
     fn other_spellings_have_their_usual_meaning() {
-        for (text, printed) in [("1h0m0s", "1h"), ("1h 30m", "90m"), ("1.5s", "1500ms"), ("7d", "168h")] {
+        for (text, printed) in [
+            ("1h0m0s", "1h"),
+            ("1h30m", "90m"),
+            ("1h 30m", "90m"),
+            ("1.5h", "90m"),
+            ("1.5s", "1500ms"),
+            ("7d", "168h"),
+        ] {
             assert_eq!(parse_duration(text).map(format_duration).as_deref(), Ok(printed));
         }
         assert_eq!(parse_size("1.5GiB"), Ok(1536 << 20));
@@ -141,12 +148,12 @@ mod tests {
             ("30", "has no unit: use \"30s\""),
             ("123456", "use \"30s\""),
             ("1h30", "is not a duration"),
-            ("1,5s", "is not a duration"),
+            ("1,500s", "is not a duration"),
             ("-5s", "is not a duration"),
             ("5M", "means months"),
             ("500us", "too precise"),
             ("9999999999999999999h", "too large"),
-            ("18446744073709551615s1000ms", "longer than 20 bytes"),
+            ("18446744073709551615s1000ms", "too large"),
         ] {
             let error = parse_duration(text).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::path::Path;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
-use time::OffsetDateTime;
 use webpki::{EndEntityCert, Error, KeyUsage};
 
 use super::file::read_certificate_chain;
@@ -137,9 +137,6 @@ fn read_validity(certificate: &EndEntityCert<'_>) -> Result<(u64, u64), Error> {
 fn format_time(unix: u64) -> String {
     let time = i64::try_from(unix)
         .ok()
-        .and_then(|unix| OffsetDateTime::from_unix_timestamp(unix).ok());
-    time.map_or_else(
-        || unix.to_string(),
-        |time| format!("{} {:02}:{:02} UTC", time.date(), time.hour(), time.minute()),
-    )
+        .and_then(|unix| Timestamp::from_second(unix).ok());
+    time.map_or_else(|| unix.to_string(), |time| time.strftime("%F %H:%M UTC").to_string())
 }

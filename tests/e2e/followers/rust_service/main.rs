@@ -30,7 +30,7 @@ async fn main() -> Result<(), Error> {
     if let Ok(issuer) = var("OPAQUE_ISSUER") {
         let client = ClientAuth::client_secret_basic("authmesh", "a-secret-at-the-provider")?;
         let mut rules = UpstreamRules::for_audiences([AUDIENCE]);
-        rules.lifetime = humantime::parse_duration(&var("LIFETIME")?)?;
+        rules.lifetime = var("LIFETIME")?.parse::<jiff::SignedDuration>()?.try_into()?;
         builder = builder.upstream(
             &issuer,
             Arc::new(Introspection::discover(&issuer, client, &http)?),

@@ -6,7 +6,7 @@ use std::path::Path;
 use authmesh_core::proto::time::Unix;
 use comfy_table::{Table, presets};
 use indicatif::HumanCount;
-use time::UtcDateTime;
+use jiff::Timestamp;
 
 const MAX_SHOWN_CHARS: usize = 512;
 
@@ -61,15 +61,12 @@ fn is_invisible(c: char) -> bool {
 
 /// A time in UTC, with the date unless it is the day of `now`: `12:01:40`, `2026-11-21 12:01:40`.
 pub(crate) fn format_time(at: Unix, now: Unix) -> String {
-    let parsed = i64::try_from(at).ok().map(UtcDateTime::from_unix_timestamp);
+    let parsed = i64::try_from(at).ok().map(Timestamp::from_second);
     let Some(Ok(utc)) = parsed else {
         return "beyond the year 9999".to_owned();
     };
-    let time = format!("{:02}:{:02}:{:02}", utc.hour(), utc.minute(), utc.second());
-    if at / DAY == now / DAY {
-        return time;
-    }
-    format!("{} {time}", utc.date())
+    utc.strftime(if at / DAY == now / DAY { "%T" } else { "%F %T" })
+        .to_string()
 }
 
 /// A duration in its largest unit, rounded down: `11 s`, `31 min`, `5 h`, `3 days`.

@@ -4,9 +4,8 @@
 
 use authmesh_core::proto::time::Unix;
 use authmesh_tokens::EarlierRevocation;
+use jiff::Timestamp;
 use serde_json::Value;
-use time::UtcDateTime;
-use time::format_description::well_known::Rfc3339;
 
 /// Returns the API keys that a line of `audit.file` or of the JSON log records as revoked, if any.
 pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EarlierRevocation> {
@@ -34,8 +33,7 @@ pub(crate) fn parse_revoked_keys(line: &Value) -> Option<EarlierRevocation> {
 
 /// Parses an RFC 3339 time such as `2026-12-22T05:14:28.569200Z`.
 fn parse_unix_time(time: &str) -> Option<Unix> {
-    let time = UtcDateTime::parse(time, &Rfc3339).ok()?;
-    time.unix_timestamp().try_into().ok()
+    time.parse::<Timestamp>().ok()?.as_second().try_into().ok()
 }
 
 #[cfg(test)]
