@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | pairs of `0x6000` + 13 bits | the hashes of the name and then of the keys of the issuer whose tokens have no `iss` |
 //! | `0x8000` + 1 to 168 | the longest lifetime of tokens that the member accepts, in hours |
-//! | `0x9000` to `0x9002` | constant: see [`FEATURES`] |
+//! | `0x9002` | constant: see [`PROTOCOL_LEVEL`] |
 //! | twice `0xa000` + 13 bits | the hash of an issuer at whose provider the member signs users out |
 //! | `0xc000` + 13 bits | wall-clock time in minutes, the lower bits |
 //! | `0xe000` + 13 bits | wall-clock time in minutes, the upper bits |
@@ -30,14 +30,13 @@ const TAG_MASK: u16 = 0xe000;
 const CLOCK_BITS: u32 = 13;
 const CLOCK_MASK: u64 = (1 << CLOCK_BITS) - 1;
 
-/// Every member announces these numbers. The previous release treats a member without them as outdated.
-pub const FEATURES: [u16; 3] = [0x9000, 0x9001, NEWEST_FEATURE];
-const NEWEST_FEATURE: u16 = 0x9002;
+/// Every member announces this number. A member without it is [outdated](is_outdated).
+pub const PROTOCOL_LEVEL: u16 = 0x9002;
 
 /// Whether a member's list shows that it is too old for this cluster. An empty list has not arrived yet.
 #[must_use]
 pub fn is_outdated(kinds: &[u16]) -> bool {
-    !kinds.is_empty() && !kinds.contains(&NEWEST_FEATURE)
+    !kinds.is_empty() && !kinds.contains(&PROTOCOL_LEVEL)
 }
 
 /// The longest lifetime of tokens that any node can accept, in hours: 7 days.
@@ -154,7 +153,7 @@ mod tests {
         for hours in 1..=LONGEST_HOURS {
             for now in [0, 59, 60, 1_800_000_000, 4_000_000_000] {
                 let [low, high] = clock(now);
-                let kinds = with(&[low, high, NEWEST_FEATURE, lifetime(hours)]);
+                let kinds = with(&[low, high, PROTOCOL_LEVEL, lifetime(hours)]);
                 assert_eq!(
                     (lifetime_in(&kinds), clock_in(&kinds)),
                     (Some(hours), Some(now / 60 * 60))

@@ -10,7 +10,7 @@ use crate::tools::Tools;
 use crate::workspace::Workspace;
 
 /// What counts as the last release until the first tag exists.
-const FALLBACK_COMMIT: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
+const FALLBACK_COMMIT: &str = "0cc8cc2f0eb451bfc9c449b264ecd4ef8ecb98d3";
 
 /// The git revision of the last release: the newest tag `v...` that is reachable from `HEAD`.
 fn last_release(workspace: &Workspace, tools: &Tools) -> Result<String> {

@@ -14,7 +14,7 @@ use super::nginx::{self, layer};
 use super::watcher::Watchers;
 use super::{Packages, SETTINGS, secret};
 
-pub(super) const COMMIT_OF_LAST_RELEASE: &str = "3db6790f694b26d20146ed0536784445e6bbbf31";
+pub(super) const COMMIT_OF_LAST_RELEASE: &str = "0cc8cc2f0eb451bfc9c449b264ecd4ef8ecb98d3";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(super) async fn start_nodes(cluster: &Cluster<impl Provider>, count: usize, program: &Program) -> Fleet {
@@ -58,7 +58,7 @@ async fn the_packages_of_the_previous_release_follow_a_new_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: cargo xtask soak compatibility"]
+#[ignore = "needs the last release: cargo xtask release-check compatibility"]
 async fn new_packages_follow_the_previous_release() {
     match Program::previous() {
         Some(program) => assert_compatible(&Packages::install(), &program).await,

@@ -10,7 +10,7 @@ from harness.release import WAIT, Release
 from scenarios.gitops import sync
 
 # The last release.
-PREVIOUS_COMMIT = "3db6790f"
+PREVIOUS_COMMIT = "0cc8cc2f"
 
 
 def extract_previous_chart(release: Release) -> Path:

@@ -122,7 +122,6 @@ pub struct Authmesh {
     ca_file: Option<PathBuf>,
     node_site: NodeSite,
     was_ready: bool,
-    runs_previous_release: bool,
 }
 
 impl Authmesh {
@@ -167,7 +166,6 @@ impl Authmesh {
     pub(crate) fn launch(node_site: NodeSite, name: &str, config: &str, run: Command) -> Self {
         std::fs::write(node_site.config_file(), config).expect("authmesh.toml");
         Self {
-            runs_previous_release: is_previous_release(&run),
             process: spawn(&node_site, name, run),
             http: http(),
             ca_file: None,
@@ -180,7 +178,6 @@ impl Authmesh {
     pub(crate) fn relaunch(&mut self, name: &str, run: Command) {
         // The old process must release the addresses first.
         self.process.kill();
-        self.runs_previous_release = is_previous_release(&run);
         self.process = spawn(&self.node_site, name, run);
         self.was_ready = false;
     }
@@ -372,7 +369,7 @@ impl Authmesh {
     /// Revokes something and returns the receipt, without waiting for the next second.
     pub async fn revoke(&self, what: &Value) -> Value {
         let mut request = what.clone();
-        if what.get("subject").is_some() && !self.runs_previous_release {
+        if what.get("subject").is_some() {
             request["wait_for_next_second"] = false.into();
         }
         self.admin(Method::POST, "/v1/revocations", Some(&request))
@@ -380,11 +377,6 @@ impl Authmesh {
             .expect(200, "a revocation")
             .json()
     }
-}
-
-/// The server can be an argument of a wrapper, such as `ip netns exec`.
-fn is_previous_release(run: &Command) -> bool {
-    tools::previous_binary().is_some_and(|path| run.get_program() == path || run.get_args().any(|word| word == path))
 }
 
 fn spawn(node_site: &NodeSite, name: &str, mut run: Command) -> Process {

@@ -338,5 +338,5 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
 }
 
 fn not_installed_message(program: &str) -> String {
-    format!("`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask soak`)")
+    format!("`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask release-check`)")
 }

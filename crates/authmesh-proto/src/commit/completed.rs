@@ -1,4 +1,4 @@
-//! This node's recent invalidations of verdicts and tags, which it commits again if Redis may have lost them.
+//! This node's recent verdict invalidations, which it commits again if Redis may have lost them.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -8,7 +8,7 @@ use crate::ident::ChannelId;
 use crate::statement::Statement;
 use crate::time::Moment;
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub(super) struct CompletedInvalidations {
     /// With their completion times, oldest first.
     pub(super) statements: VecDeque<(Moment, Statement)>,
@@ -17,6 +17,13 @@ pub(super) struct CompletedInvalidations {
 }
 
 impl CompletedInvalidations {
+    pub(super) const fn new() -> Self {
+        Self {
+            statements: VecDeque::new(),
+            evicted_at: BTreeMap::new(),
+        }
+    }
+
     pub(super) fn add(&mut self, now: Moment, statement: Statement, config: &CommitConfig) {
         self.forget_old_statements(now, config);
         self.statements.push_back((now, statement));

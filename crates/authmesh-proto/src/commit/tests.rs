@@ -270,7 +270,7 @@ fn an_intact_log_needs_nothing_again() {
 #[test]
 fn invalidations_that_were_forgotten_long_ago_do_not_matter() {
     assert_eq!(
-        adopt_after_three(StatementClass::DataInvalidation, 70_000, Continuity::Lost),
+        adopt_after_three(StatementClass::VerdictInvalidation, 70_000, Continuity::Lost),
         []
     );
 }

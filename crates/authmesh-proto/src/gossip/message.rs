@@ -157,7 +157,7 @@ pub struct State {
 /// What a member understands.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Hash, Encode, Decode)]
 pub struct Speaks {
-    /// Wire versions. Numbers from 128 on are not versions, but announce optional features.
+    /// Wire versions.
     pub versions: Vec<u8>,
     /// Statement kinds. The list also has numbers that encode the member's settings, such as its revocation lifetime.
     pub kinds: Vec<u16>,

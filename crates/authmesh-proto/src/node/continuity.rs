@@ -11,7 +11,7 @@ use core::time::Duration;
 use super::io::Call;
 use super::outbox::Outbox;
 use super::purpose::CallPurpose;
-use crate::gossip::positions::{Anchor, Anchors, ChannelHeads, Logs, NamedHeads};
+use crate::gossip::positions::{Anchor, Anchors, Logs};
 use crate::ident::{CHANNELS, ChannelId, ServerId};
 use crate::log_reader::{LogReader, Slice};
 use crate::time::Moment;
@@ -136,7 +136,7 @@ impl LogContinuity {
         *read_at = now.plus(RETRY_PERIOD);
 
         match read.filter(|(server, _)| *server == servers.followed) {
-            // The previous release writes no stamp, and an upgrade must keep L2.
+            // A Redis that was last used before stamps existed has none, and an upgrade must keep its L2.
             Some((server, stamp)) if stamp == server || !stamp.is_known() || !server.is_known() => {
                 servers.stamp = Stamp::Checked(stamp);
                 true
@@ -233,16 +233,6 @@ pub(super) struct FollowedLogs<'a> {
 }
 
 impl Logs for FollowedLogs<'_> {
-    fn heads(&self) -> NamedHeads {
-        let heads = self.reader.ids().filter_map(|channel| {
-            let loaded = self.reader.loaded_head(channel)?;
-            let watermark = self.reader.watermark(channel)?.position;
-            Some((channel, ChannelHeads { loaded, watermark }))
-        });
-        NamedHeads(heads.collect())
-    }
-
-    /// The awaited ones come last, because the previous release reads only the last anchor of each channel.
     fn anchors(&self) -> Anchors {
         let own = self.reader.ids().filter_map(|channel| {
             let position = self.reader.watermark(channel)?.position;

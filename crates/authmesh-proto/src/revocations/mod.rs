@@ -121,8 +121,6 @@ pub struct RevocationTable {
     guarantee_count: usize,
     /// For each lifetime in hours (the index), the Unix time of the newest token revocation with that lifetime.
     newest_by_lifetime: Vec<u32>,
-    /// The latest expiry of a revocation with an extension.
-    extended_until: Unix,
 }
 
 #[derive(Debug)]
@@ -195,7 +193,6 @@ impl RevocationTable {
             revision: 0,
             guarantee_count: 0,
             newest_by_lifetime: vec![0; usize::from(LONGEST_HOURS) + 1],
-            extended_until: 0,
         }
     }
 
@@ -339,9 +336,6 @@ impl RevocationTable {
 
         let keep_until = Self::keep_until(now, &revocation, from_snapshot);
 
-        if revocation.extension.is_some() {
-            self.extended_until = self.extended_until.max(revocation.expires);
-        }
         let new = RevocationValue {
             kind: revocation.kind,
             not_before: revocation.not_before,
@@ -466,14 +460,6 @@ impl RevocationTable {
             not_before: revocation.not_before(),
             note: self.table.note(revocation),
         })
-    }
-
-    /// When the last revocation with an extension (wire version 2) is removed; `None` if there is none. Nodes of older
-    /// releases cannot load such revocations.
-    #[must_use]
-    pub fn extended_until(&self) -> Option<Unix> {
-        let until = self.extended_until.saturating_add(GRACE.as_secs());
-        (!self.table.extensions.is_empty()).then_some(until)
     }
 
     /// The distinct JSON pointers of an issuer's claims that stored revocations refer to.

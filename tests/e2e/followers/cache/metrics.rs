@@ -130,7 +130,7 @@ async fn totals_equal_the_sums_of_the_workers_after_a_fork_and_a_move() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: cargo xtask soak compatibility"]
+#[ignore = "needs the last release: cargo xtask release-check compatibility"]
 async fn totals_include_the_packages_of_the_previous_release() {
     let pair = Pair::with_previous_packages().await;
     let workers = pair.services().await;

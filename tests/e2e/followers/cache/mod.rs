@@ -46,7 +46,7 @@ macro_rules! behavior_tests {
             }
 
             #[tokio::test(flavor = "multi_thread")]
-            #[ignore = "needs the last release: cargo xtask soak compatibility"]
+            #[ignore = "needs the last release: cargo xtask release-check compatibility"]
             async fn signs_callers_out_at_the_previous_release() {
                 callers::with_the_previous_release(&$library).await;
             }

@@ -21,7 +21,7 @@ pub(super) async fn run(deployment: &Deployment, services: &[Service]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: cargo xtask soak compatibility"]
+#[ignore = "needs the last release: cargo xtask release-check compatibility"]
 async fn the_options_work_at_the_previous_release() {
     let Some(program) = Program::previous() else {
         tools::missing("AUTHMESH_PREVIOUS_BIN is not set");

@@ -36,7 +36,7 @@ async fn commands_and_withdrawn_keys_reach_the_services_within_a_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the last release: cargo xtask soak compatibility"]
+#[ignore = "needs the last release: cargo xtask release-check compatibility"]
 async fn tags_reach_the_packages_of_the_previous_release() {
     assert_changes_arrive(Pair::with_previous_packages().await).await;
 }

@@ -10,7 +10,7 @@
 //! [`Pool`], which holds the mini-moka cache and limits their total size.
 //!
 //! Sampling lowers the hit rate of a full cache by 1 to 3 points. The test
-//! `soak_a_sample_of_the_hits_is_nearly_as_good_as_all` measures that.
+//! `slow_a_sample_of_the_hits_is_nearly_as_good_as_all` measures that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use authmesh_proto::announced::FEATURES;
+use authmesh_proto::announced::PROTOCOL_LEVEL;
 use authmesh_proto::crypto::{KeyRing, Sealer};
 use authmesh_proto::gossip::{GossipConfig, MemberInfo, Speaks};
 use authmesh_proto::hot::MAX_HOT;
@@ -258,7 +258,7 @@ impl NodeSettings {
             name: self.name.unwrap_or_else(|| host::node_name(None)),
             unique_names: self.unique_names,
             address: self.address,
-            announcements: [&providers[..], &FEATURES].concat(),
+            announcements: [&providers[..], &[PROTOCOL_LEVEL]].concat(),
             ports,
             store,
             codec,

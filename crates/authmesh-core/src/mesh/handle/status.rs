@@ -71,8 +71,6 @@ pub struct Stats {
     pub(crate) max_revocations: usize,
     /// Number of cache tags and namespaces that were invalidated within about a day. They do not count as revocations.
     pub invalidated_tags: usize,
-    /// When the last revocation by a claim or by two values expires. `None` if there is none.
-    pub claim_revocations_until: Option<Unix>,
     /// Number of revocations and cache invalidations that are waiting to be committed.
     pub outbox: usize,
     /// Seconds by which the node's wall clock is ahead of Redis's clock, or negative if it is behind. Accurate to 1 s.
@@ -229,7 +227,6 @@ impl AuthMesh {
         let revocations = table.revocation_count();
         let invalidated_tags = table.tag_count();
         let revocation_cap = table.cap();
-        let claim_revocations_until = table.extended_until();
         drop(table);
         let accepted = counts.accepted();
         Stats {
@@ -250,7 +247,6 @@ impl AuthMesh {
             follower_age_limit: ControlScopes::new(self.node()).age_limit(self.node()),
             latency: shared.latencies.read(),
             revocations,
-            claim_revocations_until,
             max_revocations: revocation_cap,
             invalidated_tags,
             outbox: uncommitted,

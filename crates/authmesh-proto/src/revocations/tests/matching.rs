@@ -185,9 +185,7 @@ proptest! {
             prop_assert!(revocations.of_scope(revocation.key.scope).any(|held| held.key == revocation.key && held.extension == revocation.extension));
         }
         let later = Now { boot: NOW.boot.plus(MAX_LIFETIME + GRACE), wall: NOW.wall + 1_000_000 };
-        prop_assert_eq!(revocations.extended_until().is_some(), revoked.iter().any(|revoked| revoked.revocation(&namer).version() == 2));
         revocations.remove_expired(later, &namer);
-        prop_assert_eq!(revocations.extended_until(), None);
         prop_assert!(revocations.is_empty());
         for issuer in ["one", "two"] {
             prop_assert!(revocations.claims_of(namer.scope(ScopeKind::Issuer, issuer, b"")).is_empty());

@@ -62,7 +62,7 @@ async fn simulate_members(redis: RedisAdapter, sealer: Sealer) {
                 address: format!("10.0.{}.{}:8400", node / 256, node % 256),
                 version: "0.1.0".into(),
                 wire_versions: wire::VERSIONS.to_vec(),
-                statement_kinds: [&statement::KINDS[..], &authmesh_proto::announced::FEATURES].concat(),
+                statement_kinds: [&statement::KINDS[..], &[authmesh_proto::announced::PROTOCOL_LEVEL]].concat(),
                 sequence,
                 gossip: String::new(),
                 view: Vec::new(),
