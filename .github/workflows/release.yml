@@ -1,4 +1,5 @@
-# For a tag such as v0.2.0, builds the packages, signs their checksums, and attaches them to a GitHub release.
+# For a tag such as v0.2.0, runs the release check, builds the packages, signs their checksums, and attaches them to a
+# GitHub release.
 #
 # Publishing to a registry is off until the repository's owner sets its variable. Check first that the names are yours there.
 #
@@ -16,6 +17,9 @@ on:
 permissions:
   contents: read
 jobs:
+  check:
+    uses: ./.github/workflows/release-check.yml
+
   # Builds once on each architecture, so no cross compiler is needed.
   program:
     strategy:
@@ -35,7 +39,7 @@ jobs:
           if-no-files-found: error
 
   release:
-    needs: program
+    needs: [check, program]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -38,6 +38,28 @@ fn only_the_owner_enables_publishing() {
     }
 }
 
+#[test]
+fn nothing_is_published_without_the_release_check() {
+    let workflow = read(".github/workflows/release.yml");
+    let (_, jobs) = workflow.split_once("\njobs:\n").unwrap();
+    let jobs: Vec<&str> = jobs.split("\n\n").collect();
+    let [check, program, release, registries @ ..] = jobs.as_slice() else {
+        panic!("{jobs:?}");
+    };
+    assert_eq!(*check, "  check:\n    uses: ./.github/workflows/release-check.yml");
+    assert!(!program.contains("permissions:") && !program.contains("secrets."));
+    assert!(release.starts_with("  release:\n    needs: [check, program]\n    runs-on:"));
+    for job in registries {
+        assert!(job.contains("\n    needs: release\n"), "{job}");
+    }
+
+    let check = read(".github/workflows/release-check.yml");
+    assert!(check.contains(" .ci/run\n") && check.ends_with(" cargo xtask release-check\n"));
+    for bypass in ["continue-on-error", "always()", "cancelled()", "failure()"] {
+        assert!(!workflow.contains(bypass) && !check.contains(bypass), "{bypass}");
+    }
+}
+
 /// Stands in for `cargo publish` of seven new crates: the first call may upload five, and each later call one. The
 /// message is that of `LimitedAction::PublishNew` in the registry's `src/rate_limiter.rs`.
 const CARGO: &str = r#"#!/bin/sh

@@ -17,7 +17,7 @@ use crate::workspace::{Bench, Workspace};
 use crate::{Exit, Result};
 
 /// Arguments of `cargo xtask bench`.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct BenchOptions {
     /// Measure briefly, to check that everything runs. The figures are rough.
     #[arg(long)]
@@ -34,18 +34,6 @@ pub(crate) struct BenchOptions {
     /// Show and draw existing reports instead of measuring. Later reports override earlier ones.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["quick", "filter"])]
     from: Vec<PathBuf>,
-}
-
-impl BenchOptions {
-    pub(crate) fn quick(workspace: &Workspace) -> Self {
-        Self {
-            quick: true,
-            filter: None,
-            part: None,
-            plots: Some(workspace.target().join("bench/charts")),
-            from: Vec::new(),
-        }
-    }
 }
 
 /// Runs the benchmarks one at a time, so that they do not disturb each other.
@@ -252,7 +240,7 @@ mod tests {
         // The script gets the arguments `-- --json FILE`.
         command.args(["-c", r#"echo "$0" > "$3"; exit 1"#, figures]);
         let mut report = Report::new(Machine::example(), true);
-        let options = BenchOptions::quick(&Workspace::find().unwrap());
+        let options = BenchOptions::default();
         let result = measure("failing", command, &file, &options, &mut report);
         fs::remove_file(file).unwrap();
         assert!(result.is_err());

@@ -1,5 +1,6 @@
 //! Runs the tests of the packages for Python, Node.js and Go, with the usual command of each language.
 
+use std::path::Path;
 use std::process::Command;
 
 use crate::Result;
@@ -77,7 +78,7 @@ pub(crate) fn run_quick_tests(workspace: &Workspace, tools: &Tools, steps: &mut 
 }
 
 /// Runs all tests with the oldest and the newest Python and Node.js. A failed run does not stop the others.
-pub(crate) fn test_runtimes(workspace: &Workspace, tools: &Tools) -> Result<()> {
+pub(crate) fn test_runtimes(workspace: &Workspace, tools: &Tools, server: &Path) -> Result<()> {
     let runs = [
         (PYTHON, "python-oldest"),
         (PYTHON, "python-newest"),
@@ -87,7 +88,7 @@ pub(crate) fn test_runtimes(workspace: &Workspace, tools: &Tools) -> Result<()> 
     let results = runs.iter().map(|(client, runtime)| {
         println!("    {runtime}");
         let tools = tools.with_conda_program(workspace, runtime)?;
-        shell::run(&mut client.test_command(workspace, &tools))
+        shell::run(client.test_command(workspace, &tools).env("AUTHMESH_BIN", server))
     });
     results.fold(Ok(()), Result::and)
 }

@@ -2,11 +2,11 @@
 //!
 //! Compiling takes more than half of CI's time, and `cargo clippy` reuses nothing of a test build. With clippy as the
 //! compiler, each crate is type-checked only once. That build is a little slower, because clippy turns off the
-//! optimizations of MIR. Rustdoc cannot reuse it, so CI leaves the API documentation to `soak`.
+//! optimizations of MIR. Rustdoc cannot reuse it, so CI leaves the API documentation to `release-check`.
 //!
-//! Moving slow tests to `soak` instead would reveal their faults only after a merge. An `unsafe impl` of `Send` and
-//! `Sync` for a node's state would save about a sixth of the compile time of the core and the server, which is not
-//! worth `unsafe` code.
+//! Moving slow tests there instead would reveal their faults only after a merge. An `unsafe impl` of `Send` and `Sync`
+//! for a node's state would save about a sixth of the compile time of the core and the server, which is not worth
+//! `unsafe` code.
 
 use std::process::Command;
 

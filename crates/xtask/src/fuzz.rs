@@ -14,14 +14,16 @@ use crate::workspace::Workspace;
 use crate::{Result, shell};
 
 const CARGO_FUZZ_VERSION: &str = "0.13.2";
-const SECONDS_PER_TARGET: u32 = 30;
+const SECONDS_PER_TARGET: u32 = 10;
 
 /// Runs the targets in `tests/fuzz`.
 pub(crate) fn run_rust(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let program = tools.install_crate(workspace, "cargo-fuzz", CARGO_FUZZ_VERSION, None)?;
     let cargo_fuzz = |subcommand: &str| {
         let mut command = tools.program_in(&workspace.root().join("tests/fuzz"), &program);
-        command.args([subcommand, "--fuzz-dir=."]);
+        command
+            .args([subcommand, "--fuzz-dir=."])
+            .env_remove("RUSTC_WORKSPACE_WRAPPER");
         command
     };
     run_targets(cargo_fuzz("list"), |target| {

@@ -23,10 +23,10 @@ pub(crate) struct IntegrationOptions {
     /// Compile with clippy, to reuse the build of `cargo xtask test --clippy`.
     #[arg(long)]
     clippy: bool,
+    /// Fail if a step cannot run on this machine.
+    #[arg(long)]
+    no_skip: bool,
 }
-
-/// With these, cargo uses the same features as `cargo xtask test`, so both share their builds.
-const PACKAGES: [&str; 2] = ["--workspace", "--exclude=authmesh-chaos"];
 
 /// `harness-parent` is a helper of the tests. The probes cause the cache hits whose instructions are counted:
 /// `hit-probe` directly in L1, and `endpoint-probe` through the server's endpoints.
@@ -54,14 +54,15 @@ const TESTS: [(&str, &str); 6] = [
 /// Builds the tests and the programs that they start.
 pub(crate) fn build(workspace: &Workspace, tools: &Tools) -> Result<()> {
     let mut cargo = tools.cargo_build(workspace);
-    cargo.args(PACKAGES);
+    // The whole workspace has the same features as `cargo xtask test`, so both share their builds.
+    cargo.arg("--workspace");
     cargo.args(PROGRAMS.map(|name| format!("--bin={name}")));
     shell::run(cargo.args(TESTS.map(|(name, _)| format!("--test={name}"))))
 }
 
 /// `cargo test` for the test targets that match `name`. Call [`build`] first.
 pub(crate) fn cargo_test(workspace: &Workspace, tools: &Tools, name: &str, threads: usize) -> Command {
-    let mut cargo = tools.cargo_test(workspace, &[&PACKAGES[..], &["--test", name]].concat(), threads);
+    let mut cargo = tools.cargo_test(workspace, &["--workspace", "--test", name], threads);
     cargo.env("AUTHMESH_BIN", workspace.debug_program("authmesh"));
     cargo
 }
@@ -107,6 +108,9 @@ pub(crate) fn run(workspace: &Workspace, options: &IntegrationOptions) -> Result
                 outcome => outcome,
             },
         );
+    }
+    if options.no_skip {
+        steps.fail_skipped();
     }
     Ok(steps.conclude("integration"))
 }

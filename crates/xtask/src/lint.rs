@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result, addresses, clippy, deny, features, layers, log_fields, pages, probe, python, rules, shell};
 
 /// Arguments of `cargo xtask lint`.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct LintOptions {
     /// Run only the checks that do not compile the workspace.
     #[arg(long)]
@@ -54,7 +54,9 @@ fn check_files(workspace: &Workspace, tools: &Tools, steps: &mut Steps) {
     steps.run("features", "the tests reuse the build of `cargo run`", || {
         features::check(workspace, tools).into()
     });
-    deny::check(workspace, tools, steps);
+    steps.run("dependencies", "import rules, licences, sources", || {
+        deny::check_rules(workspace, tools).into()
+    });
     steps.run("purity", "authmesh-proto needs no std", || probe::run(workspace, tools));
     steps.run("python", "format, lints and types of the test suites", || {
         python::lint(workspace, tools).into()

@@ -13,16 +13,16 @@
 //! | [`features`] | checks that the tests reuse the build of `cargo run` |
 //! | [`layers`] | checks that modules import only from lower layers |
 //! | [`addresses`] | checks that no file has a URL, image or crate under our name that a stranger could own |
-//! | [`soak`] | checks that take hours or need an idle machine |
+//! | [`release_check`] | what must pass before a release, besides CI |
+//! | [`optimized`] | the optimized build that slow checks share |
+//! | [`properties`] | finds the property tests |
 //! | [`fuzz`] | runs each fuzz target for a short time |
-//! | [`platforms`] | type-checks for macOS and Windows |
-//! | [`oldest_rust`] | builds with the oldest supported Rust |
+//! | [`type_checks`] | checks the oldest Rust, other systems, fewer features and the packaged crates |
 //! | [`previous`] | builds the server of the last release |
 //! | [`mod@chaos`], [`mod@simulate`] | inject faults into real processes; simulate clusters in virtual time |
 //! | [`providers`], [`python`] | scenarios with real identity providers; running and linting suites in Python |
 //! | [`frameworks`] | runs the packages in Django, Flask, Channels, NestJS and MCP servers |
 //! | [`dist`] | makes the packages of a release |
-//! | [`containers`] | runs the container image in Podman |
 //! | [`kubernetes`] | installs, upgrades and rolls back the Helm chart on a real control plane |
 //! | [`manual`], [`pages`] | build the manual as a site; check the links between pages |
 //! | [`mod@bench`], [`report`], [`machine`] | run the benchmarks, merge, print and draw their figures |
@@ -35,7 +35,6 @@ mod bench;
 mod chaos;
 mod clients;
 mod clippy;
-mod containers;
 mod deny;
 mod dist;
 mod features;
@@ -49,22 +48,23 @@ mod lint;
 mod log_fields;
 mod machine;
 mod manual;
-mod oldest_rust;
+mod optimized;
 mod pages;
-mod platforms;
 mod previous;
 mod probe;
+mod properties;
 mod providers;
 mod python;
+mod release_check;
 mod report;
 mod rules;
 mod shell;
 mod simulate;
-mod soak;
 mod steps;
 mod table;
 mod test;
 mod tools;
+mod type_checks;
 mod workspace;
 
 use std::process::ExitCode;
@@ -97,16 +97,15 @@ enum Command {
     ///
     /// Exit codes: 0 all passed, 1 a test failed.
     Integration(integration::IntegrationOptions),
-    /// Check formatting, lints, import rules, licences, advisories, documentation, and that authmesh-proto needs no
-    /// std.
+    /// Check formatting, lints, import rules, licences, documentation, and that authmesh-proto needs no std.
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint(lint::LintOptions),
-    /// Run everything that takes hours or needs an idle machine: searches, long simulations, several nodes under load,
-    /// the chaos suite.
+    /// Run what must pass before a release, besides .ci/run. It takes two hours, and needs Linux, root and an idle
+    /// machine.
     ///
     /// Exit codes: 0 all passed, 1 something failed, 2 a step is unknown or a program is missing.
-    Soak(soak::SoakOptions),
+    ReleaseCheck(release_check::ReleaseCheckOptions),
     /// Run the behavior tests of the packages in Django, Flask, Channels, NestJS and MCP servers.
     ///
     /// Exit codes: 0 all passed, 1 a test failed or a program is missing.
@@ -178,7 +177,7 @@ fn main() -> ExitCode {
         Command::Integration(options) => integration::run(&workspace, &options),
         Command::Providers(options) => providers::run(&workspace, &options),
         Command::Lint(options) => lint::run(&workspace, &options),
-        Command::Soak(options) => soak::run(&workspace, &options),
+        Command::ReleaseCheck(options) => release_check::run(&workspace, &options),
         Command::Frameworks => frameworks::run(&workspace),
         Command::Bench(options) => bench::run(&workspace, &options),
         Command::Chaos(options) => chaos::run(&workspace, &options.arguments),

@@ -9,6 +9,9 @@ use crate::shell::{self, capture, run};
 use crate::tools::Tools;
 use crate::workspace::Workspace;
 
+/// The variable in which tests find that server.
+pub(crate) const VARIABLE: &str = "AUTHMESH_PREVIOUS_BIN";
+
 /// What counts as the last release until the first tag exists.
 const FALLBACK_COMMIT: &str = "0cc8cc2f0eb451bfc9c449b264ecd4ef8ecb98d3";
 
@@ -29,21 +32,11 @@ fn check_out(workspace: &Workspace, tools: &Tools, commit: &str) -> Result<PathB
     Ok(sources)
 }
 
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Profile {
-    Debug,
-    Release,
-}
-
-/// Builds the server, unless an earlier call has done so, and returns its path.
-pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: Profile) -> Result<PathBuf> {
+/// Builds the server without optimization, unless an earlier call has done so, and returns its path.
+pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools) -> Result<PathBuf> {
     let commit = last_release(workspace, tools)?;
-    let (profile_name, profile_folder) = match profile {
-        Profile::Debug => ("dev", "debug"),
-        Profile::Release => ("release", "release"),
-    };
     let folder = workspace.target().join("previous");
-    let program = folder.join(format!("authmesh-{commit}-{profile_folder}"));
+    let program = folder.join(format!("authmesh-{commit}-debug"));
     if program.is_file() {
         return Ok(program);
     }
@@ -54,9 +47,9 @@ pub(crate) fn build_last_release(workspace: &Workspace, tools: &Tools, profile: 
     run(shell::cargo()
         .current_dir(&sources)
         .args(build)
-        .args(["--profile", profile_name])
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .env("CARGO_TARGET_DIR", &target))?;
-    fs::rename(target.join(profile_folder).join("authmesh"), &program)?;
+    fs::rename(target.join("debug/authmesh"), &program)?;
     // A failure is harmless: the removal only saves disk space.
     let _ = fs::remove_dir_all(&sources);
     Ok(program)

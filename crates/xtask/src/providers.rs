@@ -8,7 +8,7 @@ use crate::workspace::Workspace;
 use crate::{Exit, Result, integration, python, shell};
 
 /// Arguments of `cargo xtask providers`.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct ProvidersOptions {
     /// Run only the scenarios of this provider or client.
     provider: Option<Provider>,

@@ -35,7 +35,7 @@ pub(crate) fn run(workspace: &Workspace) -> Outcome {
 pub(crate) fn check_files(workspace: &Workspace, check: impl Fn(&str, &str) -> Vec<Finding>) -> Outcome {
     let files = match list_files(workspace.root()) {
         Ok(files) => files,
-        Err(error) => return Outcome::Warned(format!("not checked, because git could not list the files: {error}")),
+        Err(error) => return error.context("git could not list the files").into(),
     };
     let mut findings = Vec::new();
     for path in &files {

@@ -11,8 +11,6 @@ use crate::{Exit, table};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Passed,
-    /// The step could not run, for a reason outside this repository. The reason is shown, and the command can pass.
-    Warned(String),
     Failed(String),
     Skipped(String),
 }
@@ -21,7 +19,6 @@ impl Outcome {
     pub(crate) fn label(&self) -> &'static str {
         match self {
             Self::Passed => "ok",
-            Self::Warned(_) => "warn",
             Self::Failed(_) => "FAILED",
             Self::Skipped(_) => "skipped",
         }
@@ -30,7 +27,7 @@ impl Outcome {
     fn note(&self) -> &str {
         match self {
             Self::Passed => "",
-            Self::Warned(note) | Self::Failed(note) | Self::Skipped(note) => note,
+            Self::Failed(note) | Self::Skipped(note) => note,
         }
     }
 }
@@ -85,8 +82,12 @@ impl Steps {
             .extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)).0);
     }
 
-    pub(crate) fn any_skipped(&self) -> bool {
-        self.0.iter().any(|step| matches!(step.outcome, Outcome::Skipped(_)))
+    pub(crate) fn fail_skipped(&mut self) {
+        for step in &mut self.0 {
+            if let Outcome::Skipped(reason) = &step.outcome {
+                step.outcome = Outcome::Failed(format!("could not run: {reason}"));
+            }
+        }
     }
 
     pub(crate) fn any_failed(&self) -> bool {
@@ -148,13 +149,12 @@ mod tests {
     }
 
     #[test]
-    fn warnings_are_shown_but_do_not_fail() {
+    fn a_skipped_step_can_fail_the_command() {
         let mut steps = Steps::default();
-        steps.run("advisories", "check", || Outcome::Warned("out of reach".into()));
-        assert!(!steps.any_failed());
-        let summary = steps.summary("x");
-        assert!(summary.contains("warn"));
-        assert!(summary.contains("out of reach"));
-        assert!(summary.contains("x: passed in "));
+        steps.run("tests", "run", || Outcome::Skipped("they need Linux".into()));
+        assert_eq!(steps.conclude("x"), Exit::Passed);
+        steps.fail_skipped();
+        assert_eq!(steps.conclude("x"), Exit::Failed);
+        assert!(steps.summary("x").contains("could not run: they need Linux"));
     }
 }

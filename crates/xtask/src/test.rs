@@ -1,6 +1,5 @@
 //! `cargo xtask test`: installs the programs that the tests need, and calls `cargo test`.
 
-use std::hash::{BuildHasher as _, RandomState};
 use std::process::Command;
 use std::sync::Once;
 use std::{env, thread};
@@ -11,13 +10,13 @@ use crate::machine::cpu_count;
 use crate::steps::{Outcome, Steps};
 use crate::tools::{Task, Tools};
 use crate::workspace::Workspace;
-use crate::{Exit, Result, clients, clippy, shell};
+use crate::{Exit, Result, clients, clippy, properties, shell};
 
-/// Starts the name of each ignored test that only `cargo xtask soak` runs. All other ignored tests need a program.
-pub(crate) const SOAK_PREFIX: &str = "soak_";
+/// Starts the name of each ignored test that only `release-check` runs. All other ignored tests need a program.
+pub(crate) const LENGTHY_PREFIX: &str = "lengthy_";
 
 /// Arguments of `cargo xtask test`.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct TestOptions {
     /// Run only tests whose name contains EXPR.
     #[arg(long, value_name = "EXPR")]
@@ -25,7 +24,7 @@ pub(crate) struct TestOptions {
     /// Build and test only this crate, such as authmesh-core.
     #[arg(long, short, value_name = "NAME")]
     package: Option<String>,
-    /// Fail if a program is missing, instead of leaving out its tests.
+    /// Fail if a program or a test file is missing, instead of leaving out its tests.
     #[arg(long)]
     no_skip: bool,
     /// Compile with clippy. Without a filter, also build all other targets, and fail on any warning.
@@ -37,24 +36,12 @@ pub(crate) struct TestOptions {
     /// Also install the programs for `lint` and `integration`, while the tests compile.
     #[arg(long)]
     install_all: bool,
-    /// Run the property tests with this seed instead of the fixed one.
-    #[arg(long, value_name = "N")]
+    /// Run only the property tests, with this seed and more cases.
+    #[arg(long, value_name = "N", conflicts_with = "filter")]
     seed: Option<u64>,
 }
 
 impl TestOptions {
-    /// Options for all tests, with a random seed for the property tests. Prints the seed.
-    pub(crate) fn with_fresh_seed() -> Self {
-        let seed = RandomState::new().hash_one(());
-        println!("    to repeat it: cargo xtask test --seed {seed}");
-        Self {
-            no_skip: true,
-            only_rust: true,
-            seed: Some(seed),
-            ..Self::default()
-        }
-    }
-
     fn selects_all(&self) -> bool {
         self.package.is_none() && self.filter.is_none()
     }
@@ -62,14 +49,10 @@ impl TestOptions {
     fn cargo_arguments(&self) -> Vec<&str> {
         let mut arguments = match &self.package {
             Some(name) => vec!["--package", name],
-            // The excluded packages have their own commands. No selected test starts the `authmesh` binary.
-            None => vec!["--workspace", "--exclude=authmesh-chaos", "--exclude=authmesh-costs"],
+            // `integration` and `release-check` run the tests of the excluded package.
+            None => vec!["--workspace", "--exclude=authmesh-costs"],
         };
         arguments.push("--tests");
-        if self.seed.is_some() {
-            // A run with an explicit seed searches for new bugs, so it is worth the slower build.
-            arguments.push("--config=profile.dev.debug-assertions=true");
-        }
         arguments
     }
 
@@ -77,11 +60,6 @@ impl TestOptions {
         // Most tests wait for servers and timers.
         let mut cargo = tools.cargo_test(workspace, &self.cargo_arguments(), 3 * cpu_count());
         cargo.args(&self.filter);
-        if let Some(seed) = self.seed {
-            cargo.env("PROPTEST_RNG_SEED", seed.to_string());
-            // Such a run also uses more cases and larger inputs.
-            cargo.env("PROPTEST_CASES", "2000").env("AUTHMESH_SIZE", "full");
-        }
         cargo
     }
 }
@@ -90,6 +68,16 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
     let mut steps = Steps::default();
     let tools = install_and_build(workspace, options, &mut steps)?;
     if steps.any_failed() {
+        return Ok(steps.conclude("test"));
+    }
+
+    if let Some(seed) = options.seed {
+        let mut cargo = options.cargo_test(workspace, &tools);
+        cargo
+            .env("PROPTEST_RNG_SEED", seed.to_string())
+            .env("PROPTEST_CASES", "2000");
+        cargo.args(properties::find_tests(workspace)?);
+        steps.run("properties", "with other cases", || shell::run(&mut cargo).into());
         return Ok(steps.conclude("test"));
     }
 
@@ -121,12 +109,10 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
         clients::run_quick_tests(workspace, &tools, &mut steps);
     }
 
-    let exit = steps.conclude("test");
-    if options.no_skip && steps.any_skipped() {
-        println!("--no-skip allows no skipped step");
-        return Ok(Exit::Failed);
+    if options.no_skip {
+        steps.fail_skipped();
     }
-    Ok(exit)
+    Ok(steps.conclude("test"))
 }
 
 /// The build needs none of the programs, so they are installed in the meantime.
@@ -160,8 +146,8 @@ fn run_ignored(workspace: &Workspace, tools: &Tools, options: &TestOptions) -> O
         return Outcome::Skipped("install the programs that are listed above".into());
     }
     let mut cargo = options.cargo_test(workspace, tools);
-    cargo.args(["--ignored", "--skip", SOAK_PREFIX]);
-    if env::var_os("JOSE_COOKBOOK_DIR").is_none() {
+    cargo.args(["--ignored", "--skip", LENGTHY_PREFIX]);
+    if env::var_os("JOSE_COOKBOOK_DIR").is_none() && !options.no_skip {
         println!("    JOSE_COOKBOOK_DIR is not set, so the test of the RFCs' examples is left out");
         cargo.args(["--skip", "rfc_examples_are_accepted"]);
     }

@@ -20,14 +20,14 @@ const MIN_NODE_VERSION: u32 = 20;
 const FALLBACK_NODE_VERSION: &str = "22.23.3";
 
 /// An xtask command that needs external programs. `Integration` tests with real proxies and clients, `Providers` with
-/// real identity providers, and `Soak` runs the long tests.
+/// real identity providers, and `Release` is the release check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Task {
     Lint,
     Test,
     Integration,
     Providers,
-    Soak,
+    Release,
 }
 
 /// A program that tests call, and its Debian packages.
@@ -40,11 +40,11 @@ struct Tool {
 }
 
 // Values for `Tool::needed_by`, named after the smallest command that needs the tool. `integration` also needs the
-// tools of `test`, and `soak` those of all other test commands.
-const TEST: &[Task] = &[Task::Test, Task::Integration, Task::Soak];
-const INTEGRATION: &[Task] = &[Task::Integration, Task::Soak];
-const SOAK: &[Task] = &[Task::Soak];
-const PROVIDERS: &[Task] = &[Task::Providers, Task::Soak];
+// tools of `test`, and `release-check` those of all other test commands.
+const TEST: &[Task] = &[Task::Test, Task::Integration, Task::Release];
+const INTEGRATION: &[Task] = &[Task::Integration, Task::Release];
+const RELEASE: &[Task] = &[Task::Release];
+const PROVIDERS: &[Task] = &[Task::Providers, Task::Release];
 
 const fn tool(
     needed_by: &'static [Task],
@@ -62,20 +62,20 @@ const fn tool(
 
 const TOOLS: &[Tool] = &[
     tool(
-        &[Task::Test, Task::Integration, Task::Providers, Task::Soak],
+        &[Task::Test, Task::Integration, Task::Providers, Task::Release],
         "redis-server",
         &["redis-server"],
         "tests the Redis adapter",
     ),
     tool(TEST, "redis-cli", &["redis-tools"], "controls the servers of tests"),
     tool(
-        &[Task::Integration, Task::Providers, Task::Soak],
+        &[Task::Integration, Task::Providers, Task::Release],
         "curl",
         &["curl"],
         "runs the commands of the README",
     ),
     tool(
-        &[Task::Integration, Task::Providers, Task::Soak],
+        &[Task::Integration, Task::Providers, Task::Release],
         "nginx",
         &["nginx-light"],
         "tests forward auth",
@@ -119,13 +119,13 @@ const TOOLS: &[Tool] = &[
     ),
     // Lists `python3-venv` too: that package has no program to look for, and may be missing where `python3` exists.
     tool(
-        &[Task::Lint, Task::Integration, Task::Providers, Task::Soak],
+        &[Task::Lint, Task::Integration, Task::Providers, Task::Release],
         "pip3",
         &["python3-pip", "python3-venv"],
         "installs those, and cargo-deny",
     ),
     tool(
-        &[Task::Integration, Task::Providers, Task::Soak],
+        &[Task::Integration, Task::Providers, Task::Release],
         "jq",
         &["jq"],
         "runs commands of the manual",
@@ -141,17 +141,17 @@ const LINUX_TOOLS: &[Tool] = &[
         "counts the instructions of a hit",
     ),
     tool(
-        SOAK,
+        RELEASE,
         "debootstrap",
         &["debootstrap"],
         "makes a system for the Debian package",
     ),
-    tool(SOAK, "podman", &["podman"], "runs the image"),
-    tool(SOAK, "runc", &["runc"], "starts the containers of Podman"),
-    tool(SOAK, "skopeo", &["skopeo"], "puts the image into a registry"),
-    tool(SOAK, "docker-registry", &["docker-registry"], "is that registry"),
+    tool(RELEASE, "podman", &["podman"], "runs the image"),
+    tool(RELEASE, "runc", &["runc"], "starts the containers of Podman"),
+    tool(RELEASE, "skopeo", &["skopeo"], "puts the image into a registry"),
+    tool(RELEASE, "docker-registry", &["docker-registry"], "is that registry"),
     tool(
-        &[Task::Providers, Task::Soak],
+        &[Task::Providers, Task::Release],
         "go",
         &["golang-go"],
         "compiles the middleware of the manual",
@@ -162,7 +162,12 @@ const LINUX_TOOLS: &[Tool] = &[
         &["iproute2"],
         "puts test nodes into network namespaces",
     ),
-    tool(SOAK, "iptables", &["iptables"], "simulates packet loss and partitions"),
+    tool(
+        RELEASE,
+        "iptables",
+        &["iptables"],
+        "simulates packet loss and partitions",
+    ),
 ];
 
 /// Creates commands whose `PATH` includes the installed programs.
@@ -261,7 +266,7 @@ impl Tools {
             print!("{}", advice(&still_missing));
         }
         let node_version = || shell::version(tools.program(workspace, "node").arg("--version"));
-        if matches!(task, Task::Integration | Task::Soak) && node_version() < Some([MIN_NODE_VERSION, 0]) {
+        if matches!(task, Task::Integration | Task::Release) && node_version() < Some([MIN_NODE_VERSION, 0]) {
             match tools.install_node(workspace) {
                 Ok(bin) => tools.path = search_path(Some(&bin))?,
                 Err(error) => println!("    {error}"),
@@ -279,8 +284,8 @@ impl Tools {
     /// Installs the named programs if they are missing, where possible. Fails if any are still missing, and lists them.
     pub(crate) fn require(&self, names: &[&str]) -> Result<()> {
         let missing = || -> Vec<&Tool> {
-            // Looks the names up among the tools of `soak`, which include those of all other test commands.
-            let named = required_tools(Task::Soak).filter(|tool| names.contains(&tool.name));
+            // Looks the names up among the tools of `release-check`, which include those of all other test commands.
+            let named = required_tools(Task::Release).filter(|tool| names.contains(&tool.name));
             named.filter(|tool| !self.has(tool.name)).collect()
         };
         try_install(&missing());
@@ -479,7 +484,7 @@ mod tests {
 
     #[test]
     fn advice_names_missing_programs_and_their_packages() {
-        let missing: Vec<&Tool> = required_tools(Task::Soak).collect();
+        let missing: Vec<&Tool> = required_tools(Task::Release).collect();
         let text = advice(&missing);
         for tool in missing {
             assert!(text.contains(tool.name), "{} in {text}", tool.name);

@@ -79,9 +79,9 @@ impl Workspace {
         self.target_directory.join("tools")
     }
 
-    pub(crate) fn unpublished_packages(&self) -> impl Iterator<Item = &str> {
-        let unpublished = self.packages.iter().filter(|package| !package.is_published());
-        unpublished.map(|package| package.name.as_str())
+    pub(crate) fn published_packages(&self) -> impl Iterator<Item = &str> {
+        let published = self.packages.iter().filter(|package| package.is_published());
+        published.map(|package| package.name.as_str())
     }
 
     pub(crate) fn benches(&self) -> Vec<Bench> {
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn packages_without_a_registry_are_unpublished() {
         let workspace = Workspace::parse(METADATA).unwrap();
-        assert!(workspace.unpublished_packages().eq(["c"]));
+        assert!(workspace.published_packages().eq(["b", "a"]));
     }
 
     #[test]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Stands in for another system's C compiler and archiver, and only creates their output files. `cargo check` links nothing.
+# Stands in for a C compiler and archiver, and only creates their output files. `cargo check` links nothing.
 previous=
 for argument; do
     case $argument in

@@ -51,7 +51,7 @@ async fn l2_is_a_miss_until_the_log_has_a_gossiped_invalidation() {
 /// Every node that holds a statement tries to commit it until the log has it.
 #[tokio::test(start_paused = true)]
 #[ignore = "needs an optimized build: cargo xtask release-check"]
-async fn slow_a_statement_outlives_its_origin_and_an_outage_of_redis() {
+async fn lengthy_a_statement_outlives_its_origin_and_an_outage_of_redis() {
     let (testbed, [a, b, c]) = Testbed::with_sites().await;
     let token = testbed.issuer.token_with(json!({"exp": testbed.issuer.now() + 7200}));
     assert_eq!(load(&b.mesh, KEY, "old").await, "old");

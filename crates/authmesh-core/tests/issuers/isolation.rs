@@ -89,7 +89,7 @@ async fn broken_issuers_delay_no_first_token_of_another() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "needs an optimized build: cargo xtask release-check"]
-async fn slow_broken_issuers_delay_no_refresh_of_another() {
+async fn lengthy_broken_issuers_delay_no_refresh_of_another() {
     let testbed = Testbed::new();
     let (mesh, issuers) = many(&testbed, 90, behaviours).await;
     assert!(!mesh.wait_for_keys(Duration::from_secs(60)).await, "some never come");

@@ -88,7 +88,7 @@ fn an_item_reaches_sixteen_nodes_once_each() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask release-check")]
-fn slow_items_survive_30_percent_loss() {
+fn lengthy_items_survive_30_percent_loss() {
     let mut missed = 0;
     for seed in 0..5 {
         let mut mesh = Mesh::joined(seed, 16);
@@ -132,7 +132,7 @@ fn the_longest_item_arrives_and_a_longer_one_is_refused() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask release-check")]
-fn slow_every_item_of_a_burst_arrives() {
+fn lengthy_every_item_of_a_burst_arrives() {
     let mut mesh = Mesh::joined(4, 8);
     for n in 0..1000_u32 {
         mesh.at(0, |engine, now| engine.broadcast(&n.to_be_bytes().repeat(20), now));

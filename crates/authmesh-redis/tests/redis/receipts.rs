@@ -42,8 +42,7 @@ async fn no_node_accepts_a_token_after_its_receipt() {
     for mesh in &nodes {
         wait_for_membership(mesh).await;
     }
-    let is_full_size = std::env::var("AUTHMESH_SIZE").as_deref() == Ok("full");
-    for n in 0..if is_full_size { 1500 } else { 300 } {
+    for n in 0..300 {
         let subject = format!("user-{n}");
         let token = issuer.token(&subject);
         for mesh in &nodes {

@@ -416,7 +416,7 @@ fn hit_rate(skew: f64, shift: u64, mut read: impl FnMut(u64) -> bool) -> f64 {
 /// With room for one name in twenty.
 #[test]
 #[ignore = "needs an optimized build: cargo xtask release-check"]
-fn slow_a_sample_of_the_hits_is_nearly_as_good_as_all() {
+fn lengthy_a_sample_of_the_hits_is_nearly_as_good_as_all() {
     const ROOM: u64 = 1_000;
     for (skew, shift) in [(0.8, 0), (1.0, 0), (1.2, 0), (1.0, 20_000)] {
         let every = Cache::builder()

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use authmesh_proto::time::Unix;
 use serde::Serialize;
 
 use super::AuthMesh;

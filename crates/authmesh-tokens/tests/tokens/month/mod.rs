@@ -95,7 +95,7 @@ fn every_promise_about_records_holds_for_a_month() {
 
 #[test]
 #[ignore = "needs an optimized build: cargo xtask release-check"]
-fn slow_the_checks_notice_every_missing_rule_about_records() {
+fn lengthy_the_checks_notice_every_missing_rule_about_records() {
     for safeguard in [
         Safeguard::OneWinner,
         Safeguard::Purge,

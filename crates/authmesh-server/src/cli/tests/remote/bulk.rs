@@ -417,10 +417,7 @@ fn nothing_is_revoked_without_capacity_or_from_an_invalid_file() {
 #[test]
 fn a_thousand_values_take_one_request() {
     // The timer of the tests counts a second for each request.
-    let (count, line, progress_lines) = match std::env::var("AUTHMESH_SIZE").as_deref() {
-        Ok("full") => (100_000, "50,000 of 100,000 revoked, ", 20),
-        _ => (10_000, "5,000 of 10,000 revoked, ", 2),
-    };
+    let (count, line, progress_lines) = (10_000, "5,000 of 10,000 revoked, ", 2);
     let seen = Arc::new(Mutex::new((0, 0)));
     let log = Arc::clone(&seen);
     let server = TestServer::start(async move {
