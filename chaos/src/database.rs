@@ -29,6 +29,9 @@ const RESPONSE_DELAY: Duration = Duration::from_millis(10);
 /// The lifetime of the records and responses that are served stale.
 pub const STALE_LIFETIME: Duration = Duration::from_secs(3);
 
+/// The error of a service that has not begun a write, because it could not connect to the database.
+pub const NO_CONNECTION: &str = "no connection to the database";
+
 #[derive(Debug, Clone, Copy)]
 pub enum Availability {
     Up,
@@ -50,8 +53,8 @@ type Versions = Arc<[AtomicU64]>;
 
 /// A running database: `GET /RECORD` returns the version of a record, `POST /RECORD` increments it. Stops when dropped.
 ///
-/// `GET /replica/RECORD` also returns the version. `/batch/A,B` reads or increments several records. Both can be made to
-/// fail.
+/// `GET /replica/RECORD` also returns the version. `/batch/A,B` reads or increments several records. `GET /connection`
+/// stands for opening a connection. These three can be made to fail.
 #[derive(Debug)]
 pub struct Database {
     pub address: SocketAddr,
@@ -75,7 +78,9 @@ impl Database {
             availability: availability.clone(),
             loads: Arc::clone(&batch_loads),
         };
+        let connections = availability.clone();
         let records = Router::new()
+            .route("/connection", get(move || connections.borrow().admit()))
             .route(
                 "/replica/{record}",
                 get(move |versions, record| read_replica(*availability.borrow(), versions, record)),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::budgets::Operation;
 use super::site::{Site, require_success, send};
-use crate::database::{LISTS, ROWS};
+use crate::database::{LISTS, NO_CONNECTION, ROWS};
 use crate::history::{EventKind, RecordId};
 
 const PAGE_ROWS: usize = 20;
@@ -38,6 +38,14 @@ impl RecordUse {
             .written_at
             .is_none_or(|written_at| served_at > written_at + INVALIDATION_DELAY);
         (is_newer && self.running_writes == 0).then_some(served_at)
+    }
+
+    /// A write that got no connection to the database must leave the cached copies alone.
+    fn end_write(&mut self, failure: Option<&str>) {
+        self.running_writes -= 1;
+        if !failure.is_some_and(|reason| reason.contains(NO_CONNECTION)) {
+            self.written_at = Some(Instant::now());
+        }
     }
 }
 
@@ -112,6 +120,9 @@ impl DataClient {
         let response = response.and_then(require_success);
         let outcome = response.as_ref().map(|response| response.json()).unwrap_or_default();
         let committed = outcome["committed"] == true;
+        let failure = response
+            .err()
+            .or_else(|| (!committed).then(|| "not committed".to_owned()));
 
         for (index, record) in records.into_iter().enumerate() {
             let version = outcome["versions"][index].as_u64();
@@ -124,14 +135,8 @@ impl DataClient {
                     committed,
                 },
             );
-
-            let mut usage = self.uses[record].lock();
-            usage.running_writes -= 1;
-            usage.written_at = Some(Instant::now());
+            self.uses[record].lock().end_write(failure.as_deref());
         }
-        let failure = response
-            .err()
-            .or_else(|| (!committed).then(|| "not committed".to_owned()));
         self.site.count(began, node, Operation::Write, failure);
     }
 }
@@ -139,4 +144,23 @@ impl DataClient {
 fn path(records: &[RecordId]) -> String {
     let numbers: Vec<String> = records.iter().map(ToString::to_string).collect();
     format!("/site/{}", numbers.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_that_reached_the_database_excuses_a_failed_read() {
+        let refused = format!("503 {NO_CONNECTION}");
+        for (failure, is_excused) in [(None, true), (Some("timed out"), true), (Some(refused.as_str()), false)] {
+            let mut usage = RecordUse {
+                running_writes: 1,
+                written_at: None,
+                served_at: [(0, Instant::now())].into(),
+            };
+            usage.end_write(failure);
+            assert_eq!(usage.served_at(0).is_none(), is_excused, "{failure:?}");
+        }
+    }
 }

@@ -72,11 +72,13 @@ impl Site {
         self.gets_traffic[node].store(true, Ordering::SeqCst);
     }
 
+    pub(super) fn gets_traffic(&self, target: usize) -> bool {
+        self.gets_traffic[target].load(Ordering::SeqCst)
+    }
+
     /// Picks one of the targets that get traffic. Nothing is ever retried at another one.
     pub(super) fn pick(&self, targets: &Range<usize>, rng: &mut Rng) -> usize {
-        let available = targets
-            .clone()
-            .filter(|target| self.gets_traffic[*target].load(Ordering::SeqCst));
+        let available = targets.clone().filter(|target| self.gets_traffic(*target));
         *rng.choose(&available.collect::<Vec<_>>())
     }
 

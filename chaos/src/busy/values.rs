@@ -65,6 +65,8 @@ struct Written {
     key: u64,
     server: usize,
     began: Instant,
+    /// Whether the server has said that no other node has the value.
+    is_local: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,8 +215,9 @@ impl ValueClient {
 
     async fn store(&self, key: u64, value: u64, rng: &mut Rng) -> Result<Written, WriteError> {
         let attempt = self.begin_write(key, rng);
-        let response = send(self.put_request(attempt, value)).await;
-        self.count_write(attempt, Operation::Store, response.and_then(require_success).err())
+        let response = send(self.put_request(attempt, value)).await.and_then(require_success);
+        let is_local = matches!(&response, Ok(response) if response.header("x-authmesh-stored") == "local");
+        self.count_write(Written { is_local, ..attempt }, Operation::Store, response.err())
     }
 
     /// Takes a lock that nobody holds.
@@ -234,7 +237,7 @@ impl ValueClient {
         self.count_write(attempt, Operation::Delete, failure)
     }
 
-    /// Reads a value at any server. Returns `false` if it is missing.
+    /// Reads a value at any server that should have it. Returns `false` if it is missing, or no such server is left.
     async fn check_value(
         &self,
         written: Written,
@@ -243,7 +246,11 @@ impl ValueClient {
         rng: &mut Rng,
     ) -> bool {
         let began = Instant::now();
-        let server = self.site.pick(&self.site.servers, rng);
+        let server = match written.is_local {
+            false => self.site.pick(&self.site.servers, rng),
+            true if self.site.gets_traffic(written.server) => written.server,
+            true => return false,
+        };
         let response = send(self.request(server, Method::GET, &written.key.to_string())).await;
         if has_status(&response, 404) {
             self.count_missing(written, server, Item::Value, age);
@@ -279,6 +286,7 @@ impl ValueClient {
             key,
             server: self.site.pick(&self.site.servers, rng),
             began: Instant::now(),
+            is_local: false,
         }
     }
 

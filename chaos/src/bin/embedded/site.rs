@@ -3,8 +3,10 @@
 use std::error::Error;
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use authmesh_chaos::database::NO_CONNECTION;
 use authmesh_core::{AuthMesh, Cache, CacheValue, Namespace};
 use authmesh_test_support::client::{Client, Method, http, try_send};
 use axum::extract::{Path, State};
@@ -30,16 +32,33 @@ struct Site {
 struct Database {
     address: Arc<str>,
     http: Client,
+    /// Stands for a pool, which keeps its connections until a query fails.
+    is_connected: Arc<AtomicBool>,
 }
 
 impl Database {
+    async fn connect(&self) -> Result<(), &'static str> {
+        if !self.is_connected.load(Ordering::Relaxed) {
+            self.send(Method::GET, "connection").await.map_err(|_| NO_CONNECTION)?;
+            self.is_connected.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
     /// Returns the version of each record. Commas separate the records.
     async fn query(self, method: Method, records: String) -> Result<Vec<u64>, String> {
-        let request = self
-            .http
-            .request(method, format!("http://{}/batch/{records}", self.address));
+        let response = self.send(method, &format!("batch/{records}")).await;
+        let body = response.inspect_err(|_| self.is_connected.store(false, Ordering::Relaxed))?;
+        serde_json::from_str(&body).map_err(|error| error.to_string())
+    }
+
+    async fn send(&self, method: Method, path: &str) -> Result<String, String> {
+        let request = self.http.request(method, format!("http://{}/{path}", self.address));
         let response = try_send(request).await.map_err(|error| error.to_string())?;
-        serde_json::from_str(&response.body).map_err(|_| format!("the database returned {}", response.status))
+        match response.status {
+            200 => Ok(response.body),
+            status => Err(format!("the database returned {status}")),
+        }
     }
 }
 
@@ -51,6 +70,7 @@ pub(crate) fn router(mesh: &AuthMesh) -> Result<Router, Box<dyn Error>> {
         database: Database {
             address: database_address()?.into(),
             http: http(),
+            is_connected: Arc::default(),
         },
     };
     Ok(Router::new()
@@ -89,6 +109,8 @@ async fn read_page(Site { versions, database }: Site, rows: Vec<String>) -> Resp
 }
 
 async fn write(State(Site { versions, database }): State<Site>, Path(records): Path<String>) -> Response {
+    // `write` invalidates the row even if the change fails, and the row cannot be loaded again during an outage.
+    database.connect().await.map_err(unavailable)?;
     let change = database.query(Method::POST, records.clone());
     let outcome = match records.split_once(',') {
         Some((row, list)) => versions.write_tagged([row], [tag_of(list).as_str()], || change).await,

@@ -116,16 +116,22 @@ impl Failure {
         matches!(self.operation, Operation::Store | Operation::Lock | Operation::Delete)
     }
 
-    /// Whether a write to the cache API did not last, as a check has found or the write itself has reported.
+    /// Whether a write to the cache API did not last, as a check has found or the write itself has reported. A node that
+    /// cannot tell whether it did responds to the check with 503 in place of a false 404.
     fn is_lost_write(&self) -> bool {
         let is_reported = self.reason.starts_with("503") || self.reason == UNCONFIRMED;
-        self.is_missing() || (self.is_api_write() && is_reported)
+        let is_unknown = matches!(self.operation, Operation::Fetch) && is_unavailable(&self.reason, "store");
+        self.is_missing() || is_unknown || (self.is_api_write() && is_reported)
     }
 }
 
 /// Whether the reason of a failure is a 503 with the problem `busy`.
 pub(super) fn is_refusal(reason: &str) -> bool {
-    reason.starts_with("503") && reason.contains("/problems/busy\"")
+    is_unavailable(reason, "busy")
+}
+
+fn is_unavailable(reason: &str, problem: &str) -> bool {
+    reason.starts_with("503") && reason.contains(&format!("/problems/{problem}\""))
 }
 
 #[derive(Debug)]

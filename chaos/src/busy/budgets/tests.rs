@@ -122,6 +122,19 @@ fn only_a_fault_of_redis_may_lose_a_value_or_a_lock() {
 }
 
 #[test]
+fn a_read_may_get_503_store_only_where_its_value_may_be_missing() {
+    for second in [999, 1_000, 1_104, 1_105, 1_109, 1_110] {
+        let unknown = failure_with(Operation::Fetch, second, STORE_FAILED);
+        let missing = missing(Item::Value, second, 0);
+        assert_eq!(
+            faults_that_allow(&unknown),
+            faults_that_allow(&missing),
+            "at {second} s"
+        );
+    }
+}
+
+#[test]
 fn a_redis_that_keeps_its_data_may_not_lose_an_earlier_value() {
     assert_eq!(faults_that_allow(&missing(Item::Value, 990, 114)), REDIS_FAULTS);
     assert_eq!(
