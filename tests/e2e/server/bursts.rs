@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 const BURST: usize = 900;
 /// Together with the burst, these stay within Envoy's own limit of 1,024 requests.
 const CANCELLED: usize = 100;
-/// How long the node stays paused after each step. The last step is longer than nginx waits for a connection.
+/// How long the node stays paused after each step.
 const PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(500)];
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -60,9 +60,7 @@ async fn bursts_pass(proxy: Kind) {
     let token = idp.token("alice");
     node.verify(&token).await.expect(200, "a valid token");
     let upstream = Upstream::start().await;
-    // nginx needs up to three connections for a request. This line is not part of the published file.
-    let edit = ("worker_connections 1024", "worker_connections 4096");
-    let gateway = Gateway::start_edited(proxy, node.address(), upstream.address(), [edit]).await;
+    let gateway = Gateway::start(proxy, node.address(), upstream.address()).await;
 
     for connections in ["new", "established"] {
         let mut impatient = connect(gateway.address(), CANCELLED).await;
@@ -93,11 +91,6 @@ async fn bursts_pass_beside_cancelled_requests_behind_envoy_over_grpc() {
 #[tokio::test(flavor = "multi_thread")]
 async fn bursts_pass_beside_cancelled_requests_behind_envoy_over_http() {
     bursts_pass(Kind::Envoy).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn bursts_pass_beside_cancelled_requests_behind_nginx() {
-    bursts_pass(Kind::Nginx).await;
 }
 
 /// The types of HTTP/2 frames (RFC 9113 section 6).

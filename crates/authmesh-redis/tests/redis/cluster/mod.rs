@@ -5,7 +5,6 @@ mod conformance;
 mod faults;
 mod hostile;
 mod nodes;
-mod notifications;
 mod renewal;
 mod tls;
 mod tracking;

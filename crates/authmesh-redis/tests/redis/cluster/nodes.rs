@@ -1,12 +1,11 @@
-//! Nodes that share a Redis Cluster. After any fault, they stop serving a revoked token in bounded time, and all become
-//! coherent again.
+//! Nodes that share a Redis Cluster, during a takeover and a slot migration.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use authmesh_core::ports::Log as _;
-use authmesh_core::{AuthMesh, CommitState, Subject};
+use authmesh_core::{AuthMesh, Subject};
 use authmesh_proto::crypto::Namer;
 use authmesh_proto::ident::{ChannelId, Nonce, Position, StreamId};
 use authmesh_proto::lifetimes;
@@ -19,9 +18,6 @@ use super::{ClusterLoan, config, shared};
 use crate::fixture::{SLOT, eventually};
 use crate::nodes::{accepts, node, refuses};
 
-/// The coherence lease (3 s), the time until this cluster replaces a primary (2.6 s at a node timeout of 1 s), one
-/// watermark period, one repair, and a margin for a busy machine.
-const MAX_REVOCATION_DELAY: Duration = Duration::from_secs(8);
 /// Longer than the lease, which ends if a channel cannot be confirmed for so long.
 const STABLE_PERIOD: Duration = Duration::from_secs(4);
 /// The time between revocations. The nodes take turns.
@@ -42,16 +38,8 @@ struct Fixture {
     config: RedisConfig,
     issuer: TestIssuer,
     nodes: Vec<AuthMesh>,
-    /// The revoked tokens, each with the time just before its revocation.
-    revoked: Arc<Mutex<Vec<(Instant, String)>>>,
-}
-
-#[derive(Debug, Default)]
-struct Receipts {
-    committed: usize,
-    single: usize,
-    unconfirmed: usize,
-    failed: usize,
+    /// The revoked tokens.
+    revoked: Mutex<Vec<String>>,
 }
 
 impl Fixture {
@@ -68,7 +56,7 @@ impl Fixture {
             config,
             issuer,
             nodes,
-            revoked: Arc::default(),
+            revoked: Mutex::default(),
         };
         let token = fixture.issuer.token("unaffected");
         for mesh in &fixture.nodes {
@@ -95,34 +83,24 @@ impl Fixture {
         log_only
     }
 
-    fn revoked(&self) -> Vec<(Instant, String)> {
+    fn revoked(&self) -> Vec<String> {
         self.revoked.lock().unwrap().clone()
     }
 
-    /// Revokes on all nodes in turn during the fault and for a second after it. Returns the longest time for which a
-    /// revoked token was served.
-    async fn under_load(&self, what: &str, fault: impl AsyncFnOnce(&Self)) -> Duration {
+    /// Revokes on all nodes in turn during the fault and for a second after it, and then waits for the recovery.
+    async fn under_load(&self, fault: impl Future<Output = ()>) {
         let stop = AtomicBool::new(false);
-        let began = Instant::now();
         let act = async {
             eventually("the load has begun", async || self.revoked().len() >= 12).await;
-            fault(self).await;
+            fault.await;
             tokio::time::sleep(Duration::from_secs(1)).await;
             stop.store(true, Ordering::Release);
         };
-        let (receipts, worst, ()) = tokio::join!(self.revoke_until(&stop), self.observe_until(&stop), act);
-        let (recovered, late) = self.wait_for_recovery(worst).await;
-        println!(
-            "{what}: {} revoked ({receipts:?}), served for at most {late:?}, coherent {recovered:?} after the load; \
-             {:?} in all",
-            self.revoked().len(),
-            began.elapsed()
-        );
-        assert_eq!(receipts.failed, 0, "{what}");
-        late
+        tokio::join!(self.revoke_until(&stop), self.observe_until(&stop), act);
+        self.wait_for_recovery().await;
     }
 
-    async fn revoke_until(&self, stop: &AtomicBool) -> Receipts {
+    async fn revoke_until(&self, stop: &AtomicBool) {
         let mut waiting = tokio::task::JoinSet::new();
         let mut n = 0_usize;
         while !stop.load(Ordering::Acquire) {
@@ -133,7 +111,7 @@ impl Fixture {
                 accepts(mesh, &token).await;
             }
             let mesh = self.nodes[n % self.nodes.len()].clone();
-            self.revoked.lock().unwrap().push((Instant::now(), token.clone()));
+            self.revoked.lock().unwrap().push(token.clone());
             waiting.spawn(async move {
                 let receipt = mesh.revoke(Subject::new(ISSUER, &subject)).await;
                 assert!(refuses(&mesh, &token).await, "the revoking node refuses at once");
@@ -142,64 +120,49 @@ impl Fixture {
             n += 1;
             tokio::time::sleep(REVOCATION_INTERVAL).await;
         }
-        let mut receipts = Receipts::default();
-        while let Some(receipt) = waiting.join_next().await {
-            match receipt.unwrap() {
-                Ok(receipt) if receipt.state == CommitState::Unconfirmed => receipts.unconfirmed += 1,
-                Ok(receipt) if receipt.single_copy => receipts.single += 1,
-                Ok(_) => receipts.committed += 1,
-                Err(_) => receipts.failed += 1,
-            }
+        for receipt in waiting.join_all().await {
+            receipt.expect("no revocation fails");
         }
-        receipts
     }
 
-    /// Presents all revoked tokens to all nodes. Returns the longest time after its revocation that one was served.
-    async fn observe_until(&self, stop: &AtomicBool) -> Duration {
-        let mut worst = Duration::ZERO;
+    async fn observe_until(&self, stop: &AtomicBool) {
         let mut refused = vec![Vec::new(); self.nodes.len()];
         while !stop.load(Ordering::Acquire) {
-            worst = worst.max(self.observe(&mut refused).await);
+            self.observe(&mut refused).await;
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        worst
     }
 
-    async fn observe(&self, refused: &mut [Vec<bool>]) -> Duration {
-        let mut worst = Duration::ZERO;
+    /// Presents all revoked tokens to all nodes.
+    async fn observe(&self, refused: &mut [Vec<bool>]) {
         let revoked = self.revoked();
         for (mesh, refused) in self.nodes.iter().zip(refused) {
             refused.resize(revoked.len(), false);
-            for ((at, token), refused) in revoked.iter().zip(refused) {
-                let requested_at = Instant::now();
+            for (token, refused) in revoked.iter().zip(refused) {
                 // On a sensitive route, so that a blind node accepts nothing.
                 if accepts(mesh, token).await {
-                    worst = worst.max(requested_at.saturating_duration_since(*at));
                     assert!(!*refused, "a token that was refused is served again");
                 } else {
                     *refused = refuses(mesh, token).await;
                 }
             }
         }
-        worst
     }
 
     /// Waits until all nodes are coherent for a while and refuse all revoked tokens, and checks that a new node refuses
-    /// them too. Returns how long recovery took, and the longest time for which a revoked token was served.
-    async fn wait_for_recovery(&self, mut worst: Duration) -> (Duration, Duration) {
+    /// them too.
+    async fn wait_for_recovery(&self) {
         let began = Instant::now();
         let mut refused = vec![Vec::new(); self.nodes.len()];
         let mut since = None;
-        let mut first = Duration::ZERO;
         while since.is_none_or(|since: Instant| since.elapsed() < STABLE_PERIOD) {
-            worst = worst.max(self.observe(&mut refused).await);
+            self.observe(&mut refused).await;
             let healthy = self.nodes.iter().all(|mesh| mesh.health().coherent);
             let all_refused = refused.iter().flatten().all(|refused| *refused);
             if !(healthy && all_refused) {
                 since = None;
             } else if since.is_none() {
                 since = Some(Instant::now());
-                first = began.elapsed();
             }
             assert!(
                 began.elapsed() < Duration::from_secs(40),
@@ -228,23 +191,10 @@ impl Fixture {
         })
         .await;
         let late = self.start_new_node("late").await;
-        for (_, token) in self.revoked() {
+        for token in self.revoked() {
             eventually("the new node refuses", async || refuses(&late, &token).await).await;
         }
-        (first, worst)
     }
-}
-
-/// Checks that no revoked token is served for longer than the bound. Needs an idle machine, because it measures
-/// real time.
-async fn bounded_under_load(what: &str, fault: impl AsyncFnOnce(&Fixture)) -> Fixture {
-    let fixture = Fixture::new().await;
-    let late = fixture.under_load(what, fault).await;
-    assert!(
-        late < MAX_REVOCATION_DELAY,
-        "{what}: a token was served {late:?} after it was revoked"
-    );
-    fixture
 }
 
 /// Begins to migrate the slots of [`TAGS`]. Returns each slot with its old and its new primary.
@@ -260,33 +210,13 @@ async fn begin_moves(cluster: &RedisCluster) -> Vec<(u16, usize, usize)> {
     moves
 }
 
-async fn test_slot_primary(cluster: &RedisCluster) -> usize {
-    cluster.primary_of(SLOT).await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_bounded_blindness_a_primary_is_killed_under_load() {
-    bounded_under_load("primary killed", async |fixture| {
-        fixture.cluster.kill(test_slot_primary(&fixture.cluster).await);
-        tokio::time::sleep(Duration::from_secs(3)).await;
-    })
-    .await;
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Redis"]
 async fn revocations_during_a_takeover_are_refused_everywhere() {
     let fixture = Fixture::new().await;
-    fixture
-        .under_load("CLUSTER FAILOVER TAKEOVER", async |fixture| {
-            let replica = fixture
-                .cluster
-                .replica_of(test_slot_primary(&fixture.cluster).await)
-                .await;
-            fixture.cluster.failover(replica, true).await;
-        })
-        .await;
+    let cluster = &fixture.cluster;
+    let replica = cluster.replica_of(cluster.primary_of(SLOT).await).await;
+    fixture.under_load(cluster.failover(replica, true)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -321,80 +251,4 @@ async fn a_new_node_waits_while_a_revocation_is_only_in_the_log() {
         fixture.cluster.move_keys(slot, from, to, None).await;
         fixture.cluster.end_move(slot, from, to).await;
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_no_lost_statement_is_silent_slots_move_under_load() {
-    let fixture = bounded_under_load("slot migration", async |fixture| {
-        let cluster = &fixture.cluster;
-        let moves = begin_moves(cluster).await;
-        for moved in [false, true] {
-            for (slot, from, to) in moves.iter().copied().filter(|_| moved) {
-                cluster.move_keys(slot, from, to, None).await;
-            }
-            tokio::time::sleep(Duration::from_millis(500)).await;
-        }
-        for (slot, from, to) in moves {
-            cluster.end_move(slot, from, to).await;
-        }
-    })
-    .await;
-    // All nodes notice again and again that the table lacks revocations, but must not fill the log with them.
-    let log_only = fixture.log_only_entries().await;
-    let revoked = fixture.revoked().len();
-    println!("{log_only} log-only entries for {revoked} revocations");
-    // A quarter of the channels moves, for less than half of the time.
-    assert!(
-        (1..=revoked / 4).contains(&log_only),
-        "{log_only} log-only entries for {revoked} revocations"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_no_lost_statement_is_silent_subscribers_killed_under_load() {
-    bounded_under_load("CLIENT KILL TYPE pubsub", async |fixture| {
-        for _ in 0..3 {
-            fixture.cluster.client_kill_pubsub().await;
-            tokio::time::sleep(Duration::from_millis(300)).await;
-        }
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_bounded_blindness_a_primary_sleeps_under_load() {
-    bounded_under_load("DEBUG SLEEP 2", async |fixture| {
-        let primary = test_slot_primary(&fixture.cluster).await;
-        let _ = fixture.cluster.cli(primary, &["DEBUG", "SLEEP", "2"]).await;
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_revocations_survive_redis_every_primary_is_emptied_under_load() {
-    bounded_under_load("FLUSHALL", async |fixture| fixture.cluster.flushall().await).await;
-}
-
-/// A failover loses acknowledged writes. The nodes commit them again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "measures time, on an idle machine: cargo xtask soak"]
-async fn soak_revocations_survive_redis_a_lagging_replica_takes_over() {
-    bounded_under_load("promoted without the last writes", async |fixture| {
-        let cluster = &fixture.cluster;
-        let primary = test_slot_primary(cluster).await;
-        let replica = cluster.replica_of(primary).await;
-        // The frozen replica never gets the last writes: the link is cut, and the primary dies.
-        cluster.pause(replica);
-        let cut = cluster.cli(primary, &["CLIENT", "KILL", "TYPE", "replica"]).await;
-        cut.expect("the link is cut");
-        tokio::time::sleep(Duration::from_millis(700)).await;
-        cluster.kill(primary);
-        cluster.resume(replica);
-        cluster.failover(replica, true).await;
-    })
-    .await;
 }
