@@ -4,7 +4,6 @@
 //! Otherwise all use loopback, and scenarios with network faults are skipped.
 
 use std::fmt;
-use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use authmesh_test_support::authmesh::NodeSite;
 use authmesh_test_support::client::Answer;
-use authmesh_test_support::fleet::{Fleet, Placement, Program, key_ring, lock_test_cluster};
+use authmesh_test_support::fleet::{Fleet, Placement, Program, key_ring};
 use authmesh_test_support::gossip_proxy::{GossipProxy, ProxiedNode};
 use authmesh_test_support::idp::Idp;
 use authmesh_test_support::mock_provider::{MockBehavior, MockProvider};
@@ -181,8 +180,6 @@ pub struct Deployment {
     gossip_addresses: Vec<SocketAddr>,
     reserved_ports: Vec<Port>,
     folder: TempDir,
-    /// Keeps other test clusters from running at the same time.
-    _cluster_lock: File,
 }
 
 impl Deployment {
@@ -194,7 +191,6 @@ impl Deployment {
             (Network::Any, Err(_)) => None,
             (_, Ok(())) => Some(Arc::new(Namespaces::create(spec.nodes + REDIS_NODES))),
         };
-        let cluster_lock = lock_test_cluster().await;
         let folder = tempfile::tempdir().expect("a scratch folder");
         let ring = key_ring(folder.path());
         let redis = match (&namespaces, spec.redis) {
@@ -303,7 +299,6 @@ impl Deployment {
             gossip_addresses: gossip.iter().map(|(_, advertised)| *advertised).collect(),
             reserved_ports: ports,
             folder,
-            _cluster_lock: cluster_lock,
         };
         deployment.fleet.ready(HEALTHY_TIMEOUT).await;
         deployment.until_healthy().await;
@@ -386,20 +381,24 @@ impl Deployment {
         self.record_up(node);
     }
 
-    /// Restarts a node and waits until it is ready.
+    /// Restarts a node and waits until it is ready. From then on, the checker expects verdicts from it.
     pub async fn restart(&mut self, node: usize) {
-        self.restart_unready(node).await;
+        self.replace_process(node).await;
         self.fleet.ready(HEALTHY_TIMEOUT).await;
         self.record_up(node);
     }
 
-    /// Restarts a node and waits only until it listens. From then on, the checker expects responses from it.
+    /// Restarts a node that may stay unready, and waits only until it listens. Its 503s count as errors.
     pub async fn restart_unready(&mut self, node: usize) {
+        self.replace_process(node).await;
+        self.record_up(node);
+    }
+
+    async fn replace_process(&mut self, node: usize) {
         if self.down[node].is_none() {
             self.kill(node);
         }
         self.fleet.restart(node).await;
-        self.record_up(node);
     }
 
     /// Gives a stopped node a new name and gossip address, as a new pod has. Its seeds are the current addresses of all

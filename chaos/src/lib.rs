@@ -1,6 +1,6 @@
 //! Injects faults into a cluster of real processes and checks the recorded responses against authmesh's guarantees.
 //!
-//! `cargo xtask chaos` runs the [`scenarios`] one after another. Each starts its own [`deployment`] (authmesh nodes, a Redis
+//! `cargo xtask chaos` runs the [`scenarios`]. Each starts its own [`deployment`] (authmesh nodes, a Redis
 //! Cluster, identity providers, a database and the network between them) and a steady [`load`]. It injects faults,
 //! proves that they happened, ends them, waits until the cluster is healthy, and verifies every token at every node.
 //! The [`history`] records all requests and responses, and the [`checker`] uses nothing else.
@@ -10,6 +10,7 @@
 //! | [`scenarios`] | the faults |
 //! | [`busy`] | the scenario with heavy traffic, and its budgets |
 //! | [`runner`] | runs one scenario, and takes its measurements |
+//! | [`jobs`] | runs scenarios side by side |
 //! | [`deployment`] | the processes and the network of one scenario |
 //! | [`sentinels`] | a primary with replicas and Sentinels, in place of the Redis Cluster |
 //! | [`workers`] | services that use the packages for Python, Node.js and Go |
@@ -29,6 +30,7 @@ pub mod checker;
 pub mod database;
 pub mod deployment;
 pub mod history;
+pub mod jobs;
 pub mod load;
 pub mod lossy_relay;
 pub mod report;

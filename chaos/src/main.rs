@@ -4,18 +4,23 @@
 #![allow(clippy::expect_used)]
 
 use std::io::{IsTerminal as _, Write as _};
+use std::num::NonZeroUsize;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use authmesh_chaos::checker::Violation;
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row, Setup, phase_tables};
 use authmesh_chaos::runner::{Outcome, RunningScenario, Scenario, Status, panic_message, run_until_staged};
-use authmesh_chaos::{busy, scenarios};
+use authmesh_chaos::{busy, jobs, scenarios};
+use authmesh_test_support::fleet::lock_test_cluster;
 use authmesh_test_support::servers::Servers;
 use clap::Parser;
+use parking_lot::Mutex;
+use tokio::runtime::Runtime;
 
 /// Leaves more CPU time to the nodes than the system allocator.
 #[global_allocator]
@@ -24,7 +29,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const AFTER_HELP: &str = "\
 Environment:
   AUTHMESH_PREVIOUS_BIN  Path of `authmesh` in the previous version. Scenario 29 starts with it, upgrades node by
-                         node, and downgrades one node. Without it or `--all`, all nodes run the same version.
+                         node, and rolls all nodes back. Without it or `--all`, all nodes run the same version.
   AUTHMESH_BUSY_PHASES   The phases of the scenario `busy`, such as `deploy,no-redis=30`. A number is the length of an
                          outage or of `many-writes` in seconds. Default: all phases, in random order.
   AUTHMESH_BUSY_READS    Its cache reads per second. Default: 1000.
@@ -33,8 +38,8 @@ Environment:
 
 /// Inject faults into a cluster of real processes and check its history.
 ///
-/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a fault could not
-/// be staged.
+/// Exit codes: 0 no violation, 1 an invariant was violated, 2 invalid arguments, 3 no violation, but a scenario was
+/// skipped or its fault could not be staged.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask chaos", bin_name = "cargo xtask chaos", after_help = AFTER_HELP)]
 struct Options {
@@ -47,6 +52,9 @@ struct Options {
     /// Run all scenarios and `busy`, and upgrade from the last release in scenario 29.
     #[arg(long, conflicts_with_all = ["only", "from"])]
     all: bool,
+    /// Run up to N scenarios side by side. Those that load the CPU or measure short times still run alone.
+    #[arg(long, value_name = "N", default_value = "1")]
+    jobs: NonZeroUsize,
     /// Seed for random choices: load, victims, order of random faults.
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
@@ -100,13 +108,15 @@ fn main() -> ExitCode {
         names => names.iter().any(|name| has_name(scenario, name)),
     };
     let selected: Vec<&Scenario> = all_scenarios.iter().filter(is_selected).collect();
-    let mut report = Report::new(options.seed, Setup::detect());
+    let _lock = Runtime::new().expect("a runtime").block_on(lock_test_cluster());
+    let report = Mutex::new(Report::new(options.seed, Setup::detect()));
     // All scenarios share this installation.
     let _packages = Servers::install_all();
-    for (index, scenario) in selected.iter().enumerate() {
+    let (suite_began, started) = (Instant::now(), AtomicUsize::new(0));
+    let result = jobs::run_all(&selected, options.jobs, |scenario| {
+        let count = started.fetch_add(1, Ordering::Relaxed) + 1;
         let label = format!(
-            "[{:>2}/{}] {:>3} {}",
-            index + 1,
+            "[{count:>2}/{}] {:>3} {}",
             selected.len(),
             scenario.number,
             scenario.name
@@ -115,18 +125,21 @@ fn main() -> ExitCode {
         let outcome = run_until_staged(|| run(scenario, &options, &label));
         print!("{}", summary(&label, &outcome, began.elapsed()));
         let millis = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        report.rows.push(Row::new(scenario, millis, outcome));
+
+        let mut report = report.lock();
+        report.add(Row::new(scenario, millis, outcome));
+        report.duration = suite_began.elapsed();
         // Write it after each scenario, so that an interrupted run leaves a report.
-        if let Some(folder) = &options.report
-            && let Err(error) = report.write(folder)
-        {
-            eprintln!(
-                "cargo xtask chaos: could not write the report to {}: {error}",
-                folder.display()
-            );
-            return ExitCode::from(2);
-        }
+        options.report.iter().try_for_each(|folder| {
+            let written = report.write(folder);
+            written.map_err(|error| format!("could not write the report to {}: {error}", folder.display()))
+        })
+    });
+    if let Err(error) = result {
+        eprintln!("cargo xtask chaos: {error}");
+        return ExitCode::from(2);
     }
+    let report = report.into_inner();
     if let Some(folder) = &options.report {
         println!("\nreport: {}", folder.join("report.md").display());
     }
@@ -141,10 +154,7 @@ fn has_name(scenario: &Scenario, name: &str) -> bool {
 /// Runs a scenario and shows its progress. A panic counts as a violation of the rule `ended`: every scenario must run
 /// to its end.
 fn run(scenario: &Scenario, options: &Options, label: &str) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .expect("a runtime");
+    let runtime = Runtime::new().expect("a runtime");
     let recorder = Recorder::default();
     let work = async {
         tokio::select! {

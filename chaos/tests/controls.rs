@@ -4,18 +4,17 @@
 //! | scenarios | disabled | test |
 //! | --- | --- | --- |
 //! | 14, 15 | anti-entropy | [`without_anti_entropy_a_partition_loses_revocations`] |
-//! | 2 to 4 | subscribing again and comparing log heads | [`without_subscribing_again_a_node_misses_revocations`] |
 //! | 8, 9 | committing revocations again | [`without_recommits_an_emptied_redis_loses_revocations`] |
 //! | all with a service | invalidating a changed record | [`without_invalidation_a_changed_record_stays_stale`] |
 //!
-//! The ports of a node cannot disable the invalidation versions, on which scenario 32 relies. Their control is
-//! `cargo run --release -p authmesh-sim -- --without StampsIgnored`.
+//! The simulator has the other controls: `HeadsNeverCompared` for scenarios 2 to 4, and `StampsIgnored` for scenario 32.
 
 use std::time::{Duration, Instant};
 
 use authmesh_chaos::deployment::{ClusterSpec, Network};
 use authmesh_chaos::history::{Decision, EventKind, Recorder};
 use authmesh_chaos::runner::{RunningScenario, Scenario};
+use authmesh_test_support::fleet::lock_test_cluster;
 use authmesh_test_support::redis_cluster::NODES;
 
 const SEED: u64 = 1;
@@ -36,6 +35,7 @@ macro_rules! scenario {
 /// Asserts that the checker finds one of these violations in a scenario, and no others: a cluster that fails for
 /// another reason proves nothing.
 async fn assert_finds(scenario: Scenario, rules: &[&str]) {
+    let _lock = lock_test_cluster().await;
     let outcome = RunningScenario::run(&scenario, SEED, 0.0, Recorder::default()).await;
     if !outcome.skipped.is_empty() {
         authmesh_test_support::tools::missing(&outcome.skipped);
@@ -81,39 +81,6 @@ async fn without_anti_entropy_a_partition_loses_revocations() {
         ..ClusterSpec::default()
     };
     assert_finds(scenario!(spec, split), LOSS_RULES).await;
-}
-
-async fn failover(scenario: &mut RunningScenario) {
-    // Let all revocations finish first: the frozen heads must not be older than the log, or nodes would notice.
-    scenario.load.set_revocation_rate(0);
-    scenario.wait(Duration::from_secs(3)).await;
-    let redis = scenario.deployment.redis();
-    let fault = scenario.begin_fault("a primary is killed");
-    let primary = redis.primary_of(0).await;
-    redis.kill(primary);
-    let what = "a replica has taken over";
-    scenario
-        .until(what, Duration::from_secs(30), async || {
-            redis.primary_of(0).await != primary
-        })
-        .await;
-    scenario.end_fault(fault, format!("node {primary}"));
-    scenario.deployment.until_healthy().await;
-    // Revoke at the node that still gets notifications, because a node knows its own revocations anyway.
-    scenario.load.revoke_many(0, 100, Duration::from_secs(2)).await;
-    scenario.tolerate_errors();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn without_subscribing_again_a_node_misses_revocations() {
-    let spec = || ClusterSpec {
-        nodes: 2,
-        embedded: 1,
-        disabled_defences: "subscribing-again,comparing-heads",
-        gossip: false,
-        ..ClusterSpec::default()
-    };
-    assert_finds(scenario!(spec, failover), LOSS_RULES).await;
 }
 
 async fn wipe(scenario: &mut RunningScenario) {

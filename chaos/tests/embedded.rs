@@ -3,6 +3,7 @@
 use authmesh_chaos::deployment::{ClusterSpec, Deployment};
 use authmesh_chaos::history::Recorder;
 use authmesh_test_support::client::{Answer, Method};
+use authmesh_test_support::fleet::lock_test_cluster;
 use serde_json::{Value, json};
 
 /// The parts of a response that the suite evaluates.
@@ -23,6 +24,7 @@ async fn embedded_service_responds_like_the_server() {
         redis: false,
         ..ClusterSpec::default()
     };
+    let _lock = lock_test_cluster().await;
     let deployment = Deployment::start(spec, &Recorder::default(), 1).await.unwrap();
     let idp = &deployment.idps[0];
     let server = deployment.fleet.node(0);

@@ -5,6 +5,7 @@ use authmesh_chaos::deployment::ClusterSpec;
 use authmesh_chaos::history::Recorder;
 use authmesh_chaos::report::{Report, Row};
 use authmesh_chaos::runner::{MAX_ATTEMPTS, Outcome, RunningScenario, Scenario, Status, run_until_staged};
+use authmesh_test_support::fleet::lock_test_cluster;
 
 const WITHOUT_EVIDENCE: Scenario = Scenario {
     number: "0",
@@ -42,6 +43,7 @@ fn not_staged_with_violation() -> Outcome {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fault_without_evidence_is_reported_as_not_staged() {
+    let _lock = lock_test_cluster().await;
     let outcome = RunningScenario::run(&WITHOUT_EVIDENCE, 1, 0.0, Recorder::default()).await;
     assert_eq!(outcome.status(), Status::NotStaged, "{:?}", outcome.findings.violations);
     let mut report = Report::default();

@@ -1,7 +1,5 @@
 //! The report as a Markdown page. Each cell has one value.
 
-use std::time::Duration;
-
 use super::table::{bold_if, format_duration, introduce, table};
 use super::{Report, Row, phase_tables};
 use crate::runner::{Measurement, Status};
@@ -43,7 +41,7 @@ pub(super) fn page(report: &Report) -> String {
 
 fn setup_table(report: &Report) -> String {
     let setup = &report.setup;
-    let mut facts = vec![
+    let facts = [
         ("CPU", setup.cpu.clone()),
         ("cores", setup.cores.to_string()),
         ("Linux", setup.kernel.clone()),
@@ -56,10 +54,9 @@ fn setup_table(report: &Report) -> String {
             "previous server",
             setup.previous_server.as_deref().unwrap_or("none").to_owned(),
         ),
+        ("seed", report.seed.to_string()),
+        ("duration", format!("{} min", report.duration.as_secs().div_ceil(60))),
     ];
-    let duration = Duration::from_millis(report.rows.iter().map(|row| row.duration_millis).sum());
-    facts.push(("seed", report.seed.to_string()));
-    facts.push(("duration", format!("{} min", duration.as_secs().div_ceil(60))));
 
     let rows = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]);
     table(&["the run", "value"], rows)

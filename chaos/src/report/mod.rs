@@ -10,17 +10,21 @@ mod tests;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::phases::phase_tables;
 pub use self::setup::Setup;
 use crate::runner::{Outcome, Scenario, Status};
+use crate::scenarios::sort_key;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub setup: Setup,
     pub seed: u64,
+    /// Less than the sum of the rows, if scenarios ran side by side.
+    pub duration: Duration,
     pub rows: Vec<Row>,
 }
 
@@ -57,8 +61,14 @@ impl Report {
         Self {
             setup,
             seed,
-            rows: Vec::new(),
+            ..Self::default()
         }
+    }
+
+    /// Keeps the rows in the order of their numbers.
+    pub fn add(&mut self, row: Row) {
+        self.rows.push(row);
+        self.rows.sort_by(|a, b| sort_key(&a.number).cmp(&sort_key(&b.number)));
     }
 
     fn count(&self, status: Status) -> usize {
@@ -80,12 +90,14 @@ impl Report {
         line
     }
 
-    /// 1 if a guarantee was violated, else 3 if a scenario was not staged, else 0.
+    /// 1 if a guarantee was violated, else 3 if a scenario was not staged or skipped, else 0.
     pub fn exit_code(&self) -> u8 {
-        match (self.count(Status::Violated), self.count(Status::NotStaged)) {
-            (1.., _) => 1,
-            (0, 1..) => 3,
-            (0, 0) => 0,
+        if self.count(Status::Violated) > 0 {
+            1
+        } else if self.count(Status::Passed) < self.rows.len() {
+            3
+        } else {
+            0
         }
     }
 

@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::*;
 use crate::busy::{self, Counts, CpuUse, PhaseRow};
 use crate::checker::Violation;
@@ -33,6 +31,34 @@ fn the_page_says_how_the_run_was_made() {
     assert_has_line(&page, "| build of the server | release |");
     assert_has_line(&page, "| build of the suite and its service | debug |");
     assert_has_line(&page, "cargo xtask chaos --all");
+}
+
+#[test]
+fn a_skipped_scenario_fails_the_run() {
+    let mut report = Report::default();
+    report.add(Row::new(&busy::SCENARIO, 0, Outcome::default()));
+    assert_eq!(report.exit_code(), 0);
+
+    let skipped = Outcome {
+        skipped: "only root can create network namespaces".to_owned(),
+        ..Outcome::default()
+    };
+    report.add(Row::new(&busy::SCENARIO, 0, skipped));
+    assert_eq!(report.exit_code(), 3);
+}
+
+#[test]
+fn rows_are_in_the_order_of_their_numbers_whichever_ends_first() {
+    let mut report = Report::default();
+    for number in ["10", "7b", "8", "7"] {
+        let scenario = Scenario {
+            number,
+            ..busy::SCENARIO
+        };
+        report.add(Row::new(&scenario, 0, Outcome::default()));
+    }
+    let numbers: Vec<&str> = report.rows.iter().map(|row| row.number.as_str()).collect();
+    assert_eq!(numbers, ["7", "7b", "8", "10"]);
 }
 
 #[test]

@@ -79,7 +79,7 @@ pub fn all() -> Vec<Scenario> {
 }
 
 /// `7b` comes after `7` and before `8`.
-fn sort_key(number: &str) -> (u32, &str) {
+pub(crate) fn sort_key(number: &str) -> (u32, &str) {
     let letters = number.trim_start_matches(|digit: char| digit.is_ascii_digit());
     let digits = &number[..number.len() - letters.len()];
     (digits.parse().unwrap_or(u32::MAX), letters)

@@ -41,6 +41,19 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             "every node is replaced in turn",
             "no errors and no load spikes",
             || ClusterSpec {
+                // Only the server exists in the previous release.
+                embedded: 0,
+                starts_on_previous_release: true,
+                ..ClusterSpec::default()
+            },
+            rolling_restart
+        ),
+        scenario!(
+            "29b",
+            "rolling-restart-with-sdk",
+            "every node is replaced in turn, and the services always have the current SDK",
+            "no errors and no load spikes",
+            || ClusterSpec {
                 starts_on_previous_release: true,
                 ..ClusterSpec::default()
             },
@@ -92,15 +105,8 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     let connections_before = redis_total(scenario, CONNECTIONS).await;
     let calls_before = scenario.idp_calls();
     let nodes = scenario.deployment.spec.nodes;
-    let server_count = scenario.deployment.spec.servers().len();
     let fault = scenario.begin_fault("each node shuts down and is replaced");
-    for node in 0..nodes {
-        if node < server_count {
-            // The node's next start uses the current build.
-            scenario.deployment.fleet.install(node, Program::authmesh());
-        }
-        replace(scenario, node).await;
-    }
+    roll_out(scenario, &Program::authmesh()).await;
     let mut replaced = nodes as u64;
 
     // Reading the count opens one connection to each server.
@@ -118,16 +124,25 @@ async fn rolling_restart(scenario: &mut RunningScenario) {
     let mut evidence = format!("{nodes} nodes were replaced by the same version");
     if let Some(previous) = Program::previous() {
         let versions_differ = fs::read(&previous.path).ok() != fs::read(Program::authmesh().path).ok();
-        scenario.deployment.fleet.install(0, previous);
-        replace(scenario, 0).await;
-        replaced += 1;
-        let text = format!("{server_count} servers were upgraded from the previous version, and one was downgraded");
+        roll_out(scenario, &previous).await;
+        replaced *= 2;
+        let servers = scenario.deployment.spec.servers().len();
+        let text = format!("all {servers} servers were upgraded from the previous version, and then rolled back");
         evidence = evidence_if(versions_differ, text);
     }
     scenario.end_fault(fault, evidence);
     // A new node loads both issuers' JWKS from L2, and the cluster revalidates it with one request to each issuer.
     let calls = scenario.idp_calls() - calls_before;
     scenario.record_count("requests to the providers during the fault", calls, 2 * replaced);
+}
+
+async fn roll_out(scenario: &mut RunningScenario, server: &Program) {
+    for node in 0..scenario.deployment.spec.nodes {
+        if scenario.deployment.spec.servers().contains(&node) {
+            scenario.deployment.fleet.install(node, server.clone());
+        }
+        replace(scenario, node).await;
+    }
 }
 
 /// What a node and its successor open by design, in a rollout of this length. `docs/design/protocol/rules.md` and the

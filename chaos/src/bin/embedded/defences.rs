@@ -6,15 +6,12 @@
 
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use authmesh_core::Builder;
-use authmesh_core::ports::BusEvent;
 use authmesh_core::proto::gossip::message::Response;
 use authmesh_gossip::SwimGossip;
 use authmesh_redis::RedisAdapter;
-use authmesh_testkit::{Action, Call, Faults, Faulty, Op, Reply};
-use parking_lot::Mutex;
+use authmesh_testkit::{Faults, Faulty, Op, Reply};
 
 use crate::forgetful::ForgetfulLog;
 
@@ -25,10 +22,6 @@ const DISABLED_DEFENCES_VAR: &str = "AUTHMESH_CHAOS_WITHOUT";
 enum Defence {
     /// Members compare what they have applied, so they notice lost datagrams.
     AntiEntropy,
-    /// A node subscribes again after a broken connection, and reads what it missed.
-    Resubscribe,
-    /// Nodes poll the head of each log, so they notice lost notifications.
-    PollHeads,
     /// When Redis has lost revocations, nodes commit them again.
     Recommit,
 }
@@ -39,8 +32,6 @@ impl FromStr for Defence {
     fn from_str(name: &str) -> Result<Self, Self::Err> {
         Ok(match name {
             "anti-entropy" => Self::AntiEntropy,
-            "subscribing-again" => Self::Resubscribe,
-            "comparing-heads" => Self::PollHeads,
             "committing-again" => Self::Recommit,
             _ => return Err(format!("{DISABLED_DEFENCES_VAR}: unknown defence {name:?}")),
         })
@@ -63,16 +54,12 @@ impl DisabledDefences {
         }
         let defences: Vec<Defence> = names.split(',').map(str::parse).collect::<Result<_, _>>()?;
         let faults = Faults::new();
-        let has_broken = Arc::new(AtomicBool::new(false));
-        let broken_flag = Arc::clone(&has_broken);
-        faults.on(Op::Bell).decide(move |call| {
-            if matches!(call, Call::Bell(BusEvent::Broken)) {
-                broken_flag.store(true, Ordering::Relaxed);
-            }
-            Action::Forward
-        });
-        for defence in &defences {
-            disable(*defence, &faults, &has_broken);
+        if defences.contains(&Defence::AntiEntropy) {
+            faults.on([Op::Ask, Op::Pull]).alter(|_, reply| {
+                if let Reply::Bytes(Ok(response)) = reply {
+                    hide_revocations(response);
+                }
+            });
         }
         let no_recommit = defences.contains(&Defence::Recommit);
         Ok(Some(Self { faults, no_recommit }))
@@ -90,29 +77,6 @@ impl DisabledDefences {
 
     pub(crate) fn add_gossip(&self, builder: Builder, adapter: SwimGossip) -> Builder {
         builder.gossip(Faulty::with(Arc::new(adapter), self.faults.clone()))
-    }
-}
-
-/// `has_broken` says whether the subscription has broken at least once.
-fn disable(defence: Defence, faults: &Faults, has_broken: &Arc<AtomicBool>) {
-    let has_broken = Arc::clone(has_broken);
-    match defence {
-        Defence::AntiEntropy => {
-            faults.on([Op::Ask, Op::Pull]).alter(|_, reply| {
-                if let Reply::Bytes(Ok(response)) = reply {
-                    hide_revocations(response);
-                }
-            });
-        }
-        Defence::Resubscribe => {
-            // After the first break, the node gets no more events and mistakes the silence for an idle log.
-            faults
-                .when(move |call| call.op() == Op::Bell && has_broken.load(Ordering::Relaxed))
-                .lose();
-        }
-        Defence::PollHeads => freeze_heads(faults, has_broken),
-        // `add_redis` disables this defence.
-        Defence::Recommit => {}
     }
 }
 
@@ -150,18 +114,4 @@ fn hide_revocations(bytes: &mut Vec<u8>) {
         Response::View { .. } => return,
     }
     *bytes = response.encode();
-}
-
-/// Once the subscription has broken, all logs appear unchanged.
-fn freeze_heads(faults: &Faults, has_broken: Arc<AtomicBool>) {
-    let last_heads = Mutex::new(None);
-    faults.on(Op::Heads).alter(move |_, reply| {
-        if let Reply::Heads(Ok(heads)) = reply {
-            let mut last_heads = last_heads.lock();
-            match &*last_heads {
-                Some(frozen) if has_broken.load(Ordering::Relaxed) => heads.clone_from(frozen),
-                _ => *last_heads = Some(heads.clone()),
-            }
-        }
-    });
 }
