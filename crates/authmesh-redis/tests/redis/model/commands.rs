@@ -1,9 +1,10 @@
 //! Random commands for one channel. They use few names, so that they often collide.
 
 use authmesh_proto::crypto::ScopeKind;
-use authmesh_proto::ident::{Epoch, Nonce, Origin, Position, ScopeId, StatementId, StreamId};
+use authmesh_proto::ident::{Epoch, Nonce, Origin, Position, ScopeId, ServerId, StatementId, StreamId};
+use authmesh_proto::log::Head;
 use authmesh_proto::member::MemberRecord;
-use authmesh_proto::record::{Content, Stored};
+use authmesh_proto::record::{Content, MAX_HOLDERS, Stored};
 use authmesh_proto::statement::{Note, Revocation, Statement, StatementBody};
 use authmesh_sim::redis::{Element, Op, State};
 use authmesh_sim::rng::Rng;
@@ -28,8 +29,8 @@ const CALLER_HOURS: [u64; 9] = [0, 0, 41, 42, 43, 73, 74, 75, 2 * FUTURE_HOUR];
 
 pub(super) struct Commands {
     rng: Rng,
-    /// The position of an earlier entry, which may have been trimmed since.
-    position: Position,
+    /// An earlier head, whose entry may have been trimmed since.
+    head: Option<Head>,
     /// The elements of an earlier table, which may have changed since.
     elements: Vec<Element>,
 }
@@ -38,15 +39,15 @@ impl Commands {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             rng: Rng::new(seed),
-            position: LOG_START,
+            head: None,
             elements: Vec::new(),
         }
     }
 
     /// Draws a command. It reads `model` for what a node would know, such as the current epoch.
     pub(super) fn sample(&mut self, model: &State, now: u64) -> Op {
-        if self.rng.per_mille(30) {
-            self.position = model.head().map_or(self.position, |head| head.position);
+        if self.rng.per_mille(30) || self.head.is_none() {
+            self.head = model.head().or(self.head);
         }
         if self.rng.per_mille(100) {
             self.elements = model.elements().cloned().collect();
@@ -55,35 +56,42 @@ impl Commands {
         let nonce = Nonce([self.rng.below(2) as u8; 16]);
         let ttl = self.ttl();
         let origin = Origin([self.rng.below(3) as u8; 16]);
-        match self.rng.below(100) {
-            0..24 => {
+        let position = self.head.map_or(LOG_START, |head| head.position);
+        let stored = model.value(&name, now).cloned();
+        let outdated = self.choose(&[None, None, stored.clone(), Some(vec![1])]);
+        match self.rng.below(128) {
+            0..22 => {
                 let revocation = self.revocation();
                 self.commit(StatementBody::Revocation(revocation))
             }
-            24..30 => self.commit(StatementBody::KeyInvalidation(name)),
+            22..30 => self.commit(StatementBody::KeyInvalidation(name)),
             30..34 => {
                 let current = model.head().map(|head| head.epoch());
                 let expected = self.choose(&[current, current, None, Some(Epoch([9; 16]))]);
-                self.start_epoch(expected)
+                Op::StartEpoch {
+                    channel: channel(),
+                    expected,
+                    epoch: Epoch(self.rng.bytes()),
+                    nonce: Nonce(self.rng.bytes()),
+                }
             }
-            34..38 => Op::Read(channel(), self.position),
-            38..40 if model.head().is_some() => Op::Flush(channel(), nonce),
-            38..46 => Op::Load(channel()),
+            34..38 => Op::Read(channel(), position),
+            38..40 => Op::Flush(channel(), nonce),
+            40..46 => Op::Load(channel()),
             46..51 => Op::Reseal {
                 channel: channel(),
                 elements: self.elements.clone(),
                 key: self.rng.below(3) as u8,
             },
-            51..57 => Op::Look(name),
-            57..74 => {
-                let outdated = self.choose(&[None, None, model.value(&name, now).cloned(), Some(vec![1])]);
-                Op::Lock {
-                    name,
-                    nonce,
-                    outdated,
-                    ttl,
-                }
-            }
+            51..53 => Op::History(channel(), position),
+            53..55 => Op::Heads,
+            55..57 => Op::Look(name),
+            57..74 => Op::Lock {
+                name,
+                nonce,
+                outdated,
+                ttl,
+            },
             74..79 => Op::Renew { name, nonce, ttl },
             79..86 => Op::Store {
                 name,
@@ -93,7 +101,7 @@ impl Commands {
             },
             86..89 => Op::Replace {
                 name,
-                old_record: model.value(&name, now).cloned().unwrap_or_default(),
+                old_record: stored.unwrap_or_default(),
                 value: self.record(model),
                 ttl,
             },
@@ -107,21 +115,42 @@ impl Commands {
             }
             95..96 => Op::List,
             96..98 => Op::IsListed(origin),
-            _ => Op::Forget(origin),
+            98..100 => Op::Forget(origin),
+            100..105 if self.head.is_some() => Op::StoreOrLock {
+                name,
+                nonce,
+                lock_ttl: self.ttl(),
+                head: self.choose(&[model.head().or(self.head), self.head]).unwrap(),
+                value: self.record(model),
+                ttl,
+            },
+            100..111 => Op::InsertIfAbsent {
+                name,
+                caller: nonce,
+                replaces: outdated,
+                value: self.record(model),
+                ttl,
+            },
+            111..115 => Op::Hold { name, nonce, ttl },
+            115..121 => Op::Unhold { name, nonce },
+            121..123 => Op::Marker(origin, self.rng.per_mille(600).then(|| self.rng.bytes())),
+            123..125 => Op::Writers,
+            125..126 => Op::WriteStamp(channel(), ServerId(self.rng.next())),
+            _ => Op::ReadStamp(channel()),
         }
     }
 
-    /// Commands for a channel without a log. Random ones seldom find it so, because the first commit creates the log.
-    pub(super) fn without_a_log(&mut self) -> [Op; 4] {
-        let lock = Op::Lock {
-            name: entry(0),
-            nonce: Nonce([0; 16]),
-            outdated: None,
-            ttl: self.ttl(),
-        };
-        let expected = self.choose(&[None, Some(Epoch([9; 16]))]);
-        let read = Op::Read(channel(), self.position);
-        [lock, read, Op::Load(channel()), self.start_epoch(expected)]
+    /// One writer too many takes, renews and releases a hold. Random commands use too few nonces for that.
+    pub(super) fn too_many_holds() -> Vec<Op> {
+        let name = entry(0);
+        let nonces = (0..MAX_HOLDERS as u8 + 1).map(|n| Nonce([n; 16]));
+        let holds = nonces.clone().map(|nonce| Op::Hold {
+            name,
+            nonce,
+            ttl: LONG_TTL.as_nanos() as u64,
+        });
+        let releases = nonces.map(|nonce| Op::Unhold { name, nonce });
+        holds.clone().chain(holds).chain(releases).collect()
     }
 
     fn choose<T: Clone>(&mut self, choices: &[T]) -> T {
@@ -132,7 +161,7 @@ impl Commands {
         if self.rng.per_mille(100) {
             SHORT_TTL
         } else {
-            LONG_TTL.as_nanos() as u64
+            LONG_TTL.as_nanos() as u64 * self.rng.between(1, 2)
         }
     }
 
@@ -167,15 +196,6 @@ impl Commands {
             announced: self.rng.per_mille(300),
             wall: 3600 * self.choose(&CALLER_HOURS) + self.rng.below(3600),
             key: self.rng.below(3) as u8,
-        }
-    }
-
-    pub(super) fn start_epoch(&mut self, expected: Option<Epoch>) -> Op {
-        Op::StartEpoch {
-            channel: channel(),
-            expected,
-            epoch: Epoch(self.rng.bytes()),
-            nonce: Nonce(self.rng.bytes()),
         }
     }
 

@@ -1,19 +1,22 @@
 //! Sends the model's commands to the adapter, and converts the responses of both to one type.
 
 use std::rc::Rc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use authmesh_core::ports::{
-    Commit, Effect, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, ServerId, Store, StoreRead,
+    Commit, Effect, HoldOutcome, LeaseOutcome, Log, LogSlice, MemberEntry, Members, PortError, ServerId, Store,
     StoredRevocation, StoredTable,
 };
 use authmesh_proto::internal::HISTORY_ENTRIES;
-use authmesh_proto::log::{LogEntry, Payload};
+use authmesh_proto::log::{Head, LogEntry, Payload};
 use authmesh_proto::member::MemberRecord;
+use authmesh_proto::record::{Content, Stored};
 use authmesh_proto::revocations::Buckets;
 use authmesh_proto::statement::StatementBody;
 use authmesh_redis::RedisAdapter;
 use authmesh_sim::redis::{self as model, Answer, Element, Op, READ_LIMIT};
+
+use crate::fixture::LONG_TTL;
 
 /// A response in the types of the ports.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,11 +27,15 @@ pub(super) enum Reply {
     Slice(LogSlice),
     Entries(Vec<LogEntry>),
     Table(StoredTable),
-    Value(StoreRead),
+    Heads(Vec<Option<Head>>),
+    Stamp(ServerId),
+    Value(Option<Head>, Option<Vec<u8>>),
+    Hold(HoldOutcome),
     Lock(LeaseOutcome),
-    /// Whether a lock was renewed, or replaced by a value.
+    /// Whether a lock was renewed, or a value was stored.
     Written(bool),
     EpochStarted(bool),
+    /// The members' records, or the writers' markers.
     Members(Vec<MemberEntry>),
     /// Whether a member had a record.
     Listed(bool),
@@ -36,53 +43,12 @@ pub(super) enum Reply {
     Rejected,
 }
 
-impl Reply {
-    /// The results of [`Reply::kind`] that a run must see, lest it prove little.
-    pub(super) const KINDS: [&str; 12] = [
-        "log-only",
-        "rejected",
-        "committed",
-        "no log",
-        "lock taken",
-        "lock held",
-        "value present",
-        "written",
-        "not written",
-        "epoch started",
-        "epoch kept",
-        "trimmed",
-    ];
-
-    pub(super) fn kind(&self) -> &'static str {
-        match self {
-            Self::LogOnly => "log-only",
-            Self::Rejected => "rejected",
-            Self::Committed(_) => "committed",
-            Self::Lock(LeaseOutcome::NoLog) => "no log",
-            Self::Lock(LeaseOutcome::Taken(..)) => "lock taken",
-            Self::Lock(LeaseOutcome::Held(_)) => "lock held",
-            Self::Lock(LeaseOutcome::Present) => "value present",
-            Self::Written(true) => "written",
-            Self::Written(false) => "not written",
-            Self::EpochStarted(true) => "epoch started",
-            Self::EpochStarted(false) => "epoch kept",
-            Self::Slice(LogSlice { first, entries, .. })
-                if entries
-                    .first()
-                    .is_some_and(|entry| Some(entry.head.position) == *first && entry.head.previous.is_some()) =>
-            {
-                "trimmed"
-            }
-            _ => "other",
-        }
-    }
-}
-
 pub(super) async fn redis_reply(adapter: &RedisAdapter, op: &Op) -> Reply {
     match send(adapter, op.clone()).await {
         Ok(reply) => reply,
         Err(PortError::Partly(_)) => Reply::LogOnly,
         Err(PortError::Unavailable(_)) => Reply::Rejected,
+        Err(PortError::Refused(_)) if matches!(op, Op::InsertIfAbsent { .. }) => Reply::Rejected,
         Err(error) => panic!("{op:?}: {error}"),
     }
 }
@@ -120,10 +86,7 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             epoch,
             nonce,
         } => Reply::EpochStarted(adapter.mint(channel, expected, epoch, nonce).await?),
-        Op::Flush(channel, nonce) => {
-            adapter.flush_l2(channel, nonce).await?;
-            Reply::Done
-        }
+        Op::Flush(channel, nonce) => adapter.flush_l2(channel, nonce).await.map(|()| Reply::Done)?,
         Op::History(channel, until) => Reply::Entries(adapter.read_until(channel, until, HISTORY_ENTRIES).await?),
         // The model's channel does not know its server.
         Op::Read(channel, from) => Reply::Slice(LogSlice {
@@ -149,7 +112,10 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             adapter.reseal(channel, elements).await?;
             Reply::Done
         }
-        Op::Look(name) => Reply::Value(Store::read(adapter, name).await?),
+        Op::Look(name) => {
+            let read = Store::read(adapter, name).await?;
+            to_value(read.head, read.value, UNIX_EPOCH.elapsed().unwrap())
+        }
         Op::Lock {
             name,
             nonce,
@@ -169,28 +135,49 @@ async fn send(adapter: &RedisAdapter, op: Op) -> Result<Reply, PortError> {
             value,
             ttl,
         } => Reply::Written(adapter.replace(name, old_record, value, nanos(ttl)).await?),
-        Op::Release { name, nonce } => {
-            adapter.release(name, nonce).await?;
-            Reply::Done
-        }
+        Op::Release { name, nonce } => adapter.release(name, nonce).await.map(|()| Reply::Done)?,
         Op::Register(origin, record) => Reply::Listed(adapter.register(origin.0.into(), seal(&record)).await?.1),
         Op::List => Reply::Members(adapter.list_current().await?.members),
         Op::IsListed(origin) => Reply::Listed(adapter.is_registered(origin.0.into()).await?),
-        Op::Forget(origin) => {
-            adapter.forget(origin.0.into()).await?;
+        Op::Forget(origin) => adapter.forget(origin.0.into()).await.map(|()| Reply::Done)?,
+        Op::StoreOrLock {
+            name,
+            nonce,
+            lock_ttl,
+            head,
+            value,
+            ttl,
+        } => {
+            let store = adapter.store_or_lease(name, head, value, nanos(ttl), nonce, nanos(lock_ttl));
+            store.await?.map_or(Reply::Written(true), Reply::Lock)
+        }
+        Op::InsertIfAbsent {
+            name,
+            replaces,
+            value,
+            ttl,
+            ..
+        } => Reply::Written(adapter.insert_if_absent(name, value, replaces, nanos(ttl)).await?),
+        Op::Hold { name, nonce, ttl } => Reply::Hold(adapter.hold(name, nonce, nanos(ttl)).await?),
+        Op::Unhold { name, nonce } => adapter.unhold(name, nonce).await.map(|()| Reply::Done)?,
+        // A marker is a flag in a node's encrypted statistics. Empty statistics stand in for those without the flag.
+        Op::Marker(origin, version) => {
+            let statistics = version.map_or(Vec::new(), Vec::from);
+            adapter.publish_figures(origin.0.into(), statistics).await?;
             Reply::Done
         }
-        Op::StoreOrLock { .. } | Op::InsertIfAbsent { .. } | Op::Hold { .. } | Op::Unhold { .. } => {
-            unreachable!("no inserts or holds are generated")
+        Op::Writers => {
+            let statistics = adapter.figures().await?.into_iter();
+            Reply::Members(statistics.filter(|entry| !entry.sealed.is_empty()).collect())
         }
-        Op::Marker(..) | Op::Writers => unreachable!("no statistics are generated"),
-        Op::ReadStamp(_) | Op::WriteStamp(..) => unreachable!("no stamps are generated"),
-        Op::Heads => unreachable!("the head is compared after each command"),
+        Op::ReadStamp(channel) => Reply::Stamp(adapter.read_stamp(channel).await?.stamp),
+        Op::WriteStamp(channel, server) => adapter.write_stamp(channel, server).await.map(|()| Reply::Done)?,
+        Op::Heads => Reply::Heads(adapter.heads().await?.heads),
     })
 }
 
-/// `has_effect` says whether the command changed the model's data.
-pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
+/// `has_effect` says whether the command changed the model's data. `now` is the model's clock.
+pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool, now: Duration) -> Reply {
     let to_log_entries = |entries: &[Rc<model::Entry>]| entries.iter().map(|entry| to_log_entry(entry)).collect();
     match answer {
         Answer::Committed(entry) => match &entry.payload {
@@ -214,7 +201,7 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
             bare: to_log_entries(&table.log_only),
             server: table.server,
         }),
-        Answer::Looked(head, value) => Reply::Value(StoreRead { head, value }),
+        Answer::Looked(head, value) => to_value(head, value, now),
         Answer::Locked(outcome) => Reply::Lock(outcome),
         Answer::Members(members, _) => {
             let entries = members.iter().map(|(origin, record)| MemberEntry {
@@ -226,13 +213,33 @@ pub(super) fn model_reply(op: &Op, answer: Answer, has_effect: bool) -> Reply {
         Answer::Listed(is_listed) | Answer::Registered(is_listed, _) => Reply::Listed(is_listed),
         Answer::EpochStarted(has_started) => Reply::EpochStarted(has_started),
         Answer::Written(is_written) => Reply::Written(is_written),
-        Answer::Held(_) => unreachable!("no holds are generated"),
+        Answer::Held(outcome) => Reply::Hold(outcome),
         Answer::Done if matches!(op, Op::Renew { .. } | Op::Replace { .. }) => Reply::Written(has_effect),
         Answer::Done => Reply::Done,
-        Answer::Writers(_) => unreachable!("no statistics are generated"),
-        Answer::Stamp(..) => unreachable!("no stamps are generated"),
-        Answer::Heads(..) => unreachable!("the head is compared after each command"),
+        Answer::Writers(writers) => {
+            let entries = writers.iter().map(|writer| MemberEntry {
+                id: writer.origin.0.into(),
+                sealed: writer.version.into(),
+            });
+            Reply::Members(entries.collect())
+        }
+        Answer::Stamp(_, stamp) => Reply::Stamp(stamp),
+        Answer::Heads(heads, _) => Reply::Heads(heads.into_iter().map(|(_, head)| head).collect()),
     }
+}
+
+/// Redis and the model have different clocks, so the end of each hold becomes the nearest number of `LONG_TTL`s left.
+fn to_value(head: Option<Head>, mut value: Option<Vec<u8>>, now: Duration) -> Reply {
+    if let Some(Ok(mut stored)) = value.as_deref().map(Stored::decode)
+        && let Content::Hold(holders) = &mut stored.content
+    {
+        for holder in holders {
+            let left = Duration::from_millis(holder.until).saturating_sub(now);
+            holder.until = left.div_duration_f64(LONG_TTL).round() as u64;
+        }
+        value = Some(stored.encode());
+    }
+    Reply::Value(head, value)
 }
 
 fn to_log_entry(entry: &model::Entry) -> LogEntry {
