@@ -259,7 +259,7 @@ async fn the_model_responds_like_redis_while_a_slot_moves() {
 
 #[tokio::test]
 #[ignore = "takes long: cargo xtask release-check"]
-async fn slow_the_model_responds_like_redis_for_many_seeds() {
+async fn lengthy_the_model_responds_like_redis_for_many_seeds() {
     compare_on_one_server(2..10).await;
     for seed in 2..4 {
         compare_during_a_migration(seed, 60).await;
