@@ -3,6 +3,7 @@
 //! In a build of the whole workspace, crates get features that only other members enable, so each check selects only
 //! the packages that a user would.
 
+use std::env::consts::ARCH;
 use std::process::Command;
 
 use anyhow::ensure;
@@ -17,13 +18,12 @@ const SDK_VERSION: &str = env!("CARGO_PKG_RUST_VERSION");
 const DATABASE_VERSION: &str = "1.94";
 
 /// The Rust version, and the arguments of `cargo check`. `tests/support/tools/conda.py` lists the versions and targets.
-const SELECTIONS: [(&str, &str); 7] = [
+const SELECTIONS: [(&str, &str); 6] = [
     (
         SDK_VERSION,
         "-p authmesh --features=axum,actix,tonic,oidc,redis,gossip,testkit",
     ),
     (SDK_VERSION, "-p authmesh-core --no-default-features"),
-    (DATABASE_VERSION, "-p authmesh --features=tokens"),
     (DATABASE_VERSION, "-p authmesh-server"),
     (DATABASE_VERSION, "-p authmesh-server --no-default-features"),
     (
@@ -72,7 +72,7 @@ pub(crate) fn check_packages(workspace: &Workspace, tools: &Tools) -> Result<()>
     fs::write(folder.join("Cargo.toml"), manifest)?;
     fs::copy(workspace.root().join("Cargo.lock"), folder.join("Cargo.lock"))?;
     let mut cargo = cargo_check(workspace, tools, DATABASE_VERSION)?;
-    shell::run(cargo.current_dir(folder).arg("--workspace"))
+    shell::run(cargo.current_dir(folder).args(["--workspace", "--all-features"]))
 }
 
 fn cargo_check(workspace: &Workspace, tools: &Tools, version: &str) -> Result<Command> {
@@ -94,7 +94,7 @@ fn cargo_check(workspace: &Workspace, tools: &Tools, version: &str) -> Result<Co
         // Otherwise, the user's settings could select another compiler than the one that was checked.
         .envs([("RUSTC", "rustc"), ("RUSTC_WRAPPER", ""), ("RUSTC_WORKSPACE_WRAPPER", "")])
         // The linker of conda-forge would link build scripts to another C library than the system's.
-        .env("CARGO_ENCODED_RUSTFLAGS", "-Clinker=cc");
+        .env(format!("CARGO_TARGET_{}_UNKNOWN_LINUX_GNU_LINKER", ARCH.to_uppercase()), "cc");
     Ok(cargo)
 }
 

@@ -84,6 +84,14 @@ impl Workspace {
         published.map(|package| package.name.as_str())
     }
 
+    pub(crate) fn programs_of(&self, name: &str) -> impl Iterator<Item = &str> {
+        let package = self.packages.iter().find(|package| package.name == name);
+        let targets = package.into_iter().flat_map(|package| &package.targets);
+        targets
+            .filter(|target| target.kind == ["bin"])
+            .map(|target| target.name.as_str())
+    }
+
     pub(crate) fn benches(&self) -> Vec<Bench> {
         let mut benches: Vec<Bench> = self
             .packages

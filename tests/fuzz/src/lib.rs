@@ -7,7 +7,7 @@ pub const SEPARATOR: &[u8] = b"\n--\n";
 
 /// Defines a target. `$check` panics if an input violates a property, and `$seeds` returns the first inputs.
 ///
-/// Without cargo-fuzz, the compiler checks both functions but generates no code for them.
+/// Without `cfg(fuzzing)`, the compiler checks both functions but generates no code for them.
 #[macro_export]
 macro_rules! target {
     ($check:ident, $seeds:ident) => {
