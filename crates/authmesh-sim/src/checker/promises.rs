@@ -18,6 +18,8 @@ pub struct Promise {
     pub at: Nanos,
     /// The write's invalidation. The promise holds while that is binding, and so has the same excuses.
     pub relies_on: Option<StatementId>,
+    /// Whether the write's hold had a gap, which excuses an older version.
+    pub is_void: bool,
 }
 
 impl Checker {
@@ -35,6 +37,7 @@ impl Checker {
         &self,
         key: usize,
         now: Nanos,
+        is_void: bool,
         split: impl Fn(Origin) -> Option<Excuse> + Copy,
     ) -> Option<Promise> {
         let is_binding = |id| {
@@ -42,7 +45,9 @@ impl Checker {
             copies.is_some_and(|copies| copies.is_binding(self.needs_receipt, now) && copies.excuse(split).is_none())
         };
         let promises = self.promises.iter().filter(|promise| {
-            promise.key == key && promise.at + LEASE <= now && promise.relies_on.is_none_or(is_binding)
+            (promise.key, promise.is_void) == (key, is_void)
+                && promise.at + LEASE <= now
+                && promise.relies_on.is_none_or(is_binding)
         });
         promises.max_by_key(|promise| promise.version).copied()
     }

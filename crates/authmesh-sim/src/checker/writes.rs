@@ -8,6 +8,7 @@ use authmesh_proto::ident::{EntryName, Nonce, StatementId};
 use authmesh_proto::write::insert::InsertOutcome;
 use authmesh_proto::write::insert_if_absent::Outcome;
 
+use super::Excuse;
 use crate::clock::{Nanos, nanos};
 use crate::node::{CONTESTED_TTL, CacheKey};
 use crate::redis::{Answer, Entry, Op, Payload};
@@ -33,12 +34,12 @@ pub struct KeyHistory {
     pub has_hold_gap: bool,
     /// Whether another call has locked, stored or invalidated the key after `is_logged`.
     is_overwritten: bool,
-    /// Whether a log has got an invalidation of the key or of a tag.
+    /// Whether a log has got a new invalidation of the key or of a tag.
     is_invalidated: bool,
     /// Whether Redis has lost or outdated the key's value, or a former primary has responded for it.
     pub is_lost: bool,
-    /// Whether a former primary has responded for one of the key's tags before the value was stored.
-    pub has_deposed_tag: bool,
+    /// The first fault that may have freed the key for a second winner.
+    pub freed_by: Option<Excuse>,
 }
 
 impl KeyHistory {
@@ -56,24 +57,38 @@ impl KeyHistory {
             is_overwritten: false,
             is_invalidated: false,
             is_lost: false,
-            has_deposed_tag: false,
+            freed_by: None,
         }
     }
 
-    pub fn on_append(&mut self, entry: &Entry) {
-        let is_whole = matches!(entry.payload, Payload::Statement { whole: true, .. });
-        self.is_lost |= !is_whole && entry.channel == self.key.name.slot().channel;
+    pub fn on_loss(&mut self, cause: Excuse) {
+        self.is_lost = true;
+        self.freed_by.get_or_insert(cause);
+    }
+
+    /// `is_repeat`: a log has had the entry's statement before.
+    pub fn on_append(&mut self, entry: &Entry, is_repeat: bool) {
+        match entry.payload {
+            _ if entry.channel != self.key.name.slot().channel => {}
+            Payload::Statement { whole: true, .. } => {}
+            Payload::Statement { whole: false, .. } => self.on_loss(Excuse::WinnerAfterMigration),
+            Payload::NewEpoch | Payload::Flush => self.on_loss(Excuse::WinnerAfterFlush),
+        }
         let Payload::Statement { statement, .. } = &entry.payload else {
             return;
         };
         match InvalidationTarget::of(&statement.body) {
             Some(InvalidationTarget::Entry(name)) if name == self.key.name => {
-                self.is_invalidated = true;
                 self.is_overwritten |= self.is_logged;
                 self.is_logged |= self.invalidations.first() == Some(&statement.id);
             }
-            Some(InvalidationTarget::Tag(tag)) => self.is_invalidated |= self.key.tags.contains(&tag),
-            _ => {}
+            Some(InvalidationTarget::Tag(tag)) if self.key.tags.contains(&tag) => {}
+            _ => return,
+        }
+        if is_repeat {
+            self.freed_by.get_or_insert(Excuse::WinnerAfterRepeat);
+        } else {
+            self.is_invalidated = true;
         }
     }
 
@@ -96,10 +111,10 @@ impl KeyHistory {
             .is_some_and(|stored_at| at < stored_at + nanos(CONTESTED_TTL))
     }
 
-    /// Whether this write has won its key, and no documented event has freed the key since the write began.
+    /// Whether this write has won its key, and its value has neither expired nor been invalidated.
     #[must_use]
     pub fn is_winner(&self, now: Nanos) -> bool {
-        self.has_value_after(now) && !self.is_invalidated && !self.is_lost && !self.has_deposed_tag
+        self.has_value_after(now) && !self.is_invalidated
     }
 
     /// Whether only a fault that the documentation of held writes lists has let a node cache the key until now.
@@ -113,7 +128,7 @@ impl KeyHistory {
     pub fn allows_insert(&self, outcome: InsertOutcome, all: &[Self]) -> bool {
         match outcome {
             InsertOutcome::Stored => self.stored_at.is_some(),
-            InsertOutcome::Superseded => self.is_overwritten || self.is_lost,
+            InsertOutcome::Superseded => self.is_overwritten,
             InsertOutcome::Held => self.rivals(all).any(|other| other.held_until > Some(self.began_at)),
             InsertOutcome::Local | InsertOutcome::Failed => true,
         }

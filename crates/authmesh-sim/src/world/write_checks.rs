@@ -9,10 +9,10 @@ use authmesh_proto::write::insert_if_absent::Outcome;
 
 use super::World;
 use crate::checker::{
-    HELD_LEAVES_NOTHING, KeyHistory, L2Effect, L2Write, ONE_WINNER, Promise, STORED_REPLACES, TRUE_OUTCOMES,
+    Excuse, HELD_LEAVES_NOTHING, KeyHistory, L2Effect, L2Write, ONE_WINNER, Promise, STORED_REPLACES, TRUE_OUTCOMES,
 };
 use crate::node::{CacheKey, WriteEvent};
-use crate::redis::{Answer, Entry, Op};
+use crate::redis::{Answer, Entry, Op, Payload};
 
 /// Counts the outcomes of writes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -46,6 +46,10 @@ pub(super) struct WriteHistory {
     /// By write and key: the version of an insert, or of a change that the source has executed.
     versions: BTreeMap<(Nonce, usize), u64>,
     ended: BTreeSet<Nonce>,
+    /// The statements that any log has had since the first write.
+    logged: BTreeSet<StatementId>,
+    /// The channels whose log has lost entries in a failover, until the next epoch or flush.
+    pub(super) rolled_back: BTreeSet<ChannelId>,
     /// The node, key and version of each value that a node has cached although it could not see the key's holds.
     pub(super) cached_without_l2: BTreeSet<(usize, usize, u64)>,
 }
@@ -59,28 +63,46 @@ impl WriteHistory {
         self.keys.iter_mut().filter(move |history| history.write == write)
     }
 
-    pub(super) fn on_loss(&mut self, is_affected: impl Fn(ChannelId) -> bool) {
+    pub(super) fn on_loss(&mut self, cause: Excuse, is_affected: impl Fn(ChannelId) -> bool) {
         for history in &mut self.keys {
-            history.is_lost |= is_affected(history.key.name.slot().channel);
+            if is_affected(history.key.name.slot().channel) {
+                history.on_loss(cause);
+            }
         }
     }
 
     pub(super) fn on_deposed_response(&mut self, channel: ChannelId) {
-        self.on_loss(|other| other == channel);
+        self.on_loss(Excuse::WinnerAfterFailover, |other| other == channel);
         for history in self.keys.iter_mut().filter(|history| history.stored_at.is_none()) {
-            history.has_deposed_tag |= history.key.tags.iter().any(|tag| tag.slot().channel == channel);
+            if history.key.tags.iter().any(|tag| tag.slot().channel == channel) {
+                history.freed_by.get_or_insert(Excuse::WinnerAfterFailover);
+            }
         }
     }
 
     pub(super) fn on_append(&mut self, entry: &Entry) {
-        self.keys.iter_mut().for_each(|history| history.on_append(entry));
+        if matches!(entry.payload, Payload::NewEpoch | Payload::Flush) {
+            self.rolled_back.remove(&entry.channel);
+        }
+        let is_repeat = !self.keys.is_empty()
+            && matches!(&entry.payload, Payload::Statement { statement, .. }
+                if statement.id.counter == StatementId::RESTATED || !self.logged.insert(statement.id));
+        self.keys
+            .iter_mut()
+            .for_each(|history| history.on_append(entry, is_repeat));
     }
 }
 
 impl World {
     pub(super) fn record_write(&mut self, write: Nonce, keys: Vec<Rc<CacheKey>>) {
-        let histories = keys.into_iter().map(|key| KeyHistory::new(write, key, self.now));
-        self.write_history.keys.extend(histories);
+        for key in keys {
+            // The head of such a log can be older than a tag invalidation that other nodes know.
+            let rolled_back = &self.write_history.rolled_back;
+            let is_in_failover = key.tags.iter().any(|tag| rolled_back.contains(&tag.slot().channel));
+            let mut history = KeyHistory::new(write, key, self.now);
+            history.freed_by = is_in_failover.then_some(Excuse::WinnerAfterFailover);
+            self.write_history.keys.push(history);
+        }
     }
 
     pub(super) fn index_of(&self, key: &CacheKey) -> Option<usize> {
@@ -97,16 +119,17 @@ impl World {
     /// Records a call that Redis has executed.
     pub(super) fn check_l2_call(&mut self, op: &Op, answer: &Answer) {
         let Some(write) = L2Write::of(op, answer) else { return };
-        let mut rivals = self
-            .write_history
-            .keys
-            .iter()
-            .filter(|history| history.key.name == write.name);
+        let histories = self.write_history.keys.iter();
+        let winners = histories.filter(|history| history.key.name == write.name && history.is_winner(self.now));
+        // A winner without an excuse comes first, and then the latest one.
         if matches!(op, Op::InsertIfAbsent { .. })
-            && let Some(winner) = rivals.find(|history| history.is_winner(self.now))
+            && let Some(winner) = winners.max_by_key(|winner| (winner.freed_by.is_none(), winner.stored_at))
         {
             let message = format!("write {:?} wins the key of write {:?}", write.by, winner.write);
-            self.fail(ONE_WINNER, self.topics_of_write(write.by), message);
+            match winner.freed_by {
+                Some(excuse) => self.excuse(excuse),
+                None => self.fail(ONE_WINNER, self.topics_of_write(write.by), message),
+            }
         }
 
         for history in &mut self.write_history.keys {
@@ -130,7 +153,10 @@ impl World {
             _ => true,
         });
         // Without Redis, each node has its own L2, about which an outcome promises nothing to the others.
-        if has_redis && !is_true {
+        let is_superseded = matches!(event, WriteEvent::InsertEnded(InsertOutcome::Superseded));
+        if has_redis && !is_true && is_superseded && self.write_history.of(write).all(|history| history.is_lost) {
+            self.excuse(Excuse::SupersededByFault);
+        } else if has_redis && !is_true {
             let message = format!("write {write:?} reports {event:?}");
             self.fail(TRUE_OUTCOMES, self.topics_of_write(write), message);
         }
@@ -156,7 +182,7 @@ impl World {
             _ if !has_redis => {}
             WriteEvent::InsertEnded(InsertOutcome::Stored) => {
                 counts.stored += 1;
-                self.promise(write, STORED_REPLACES, |history| {
+                self.promise(write, STORED_REPLACES, false, |history| {
                     history.invalidations.first().filter(|_| history.is_logged).copied()
                 });
             }
@@ -180,8 +206,8 @@ impl World {
     pub(super) fn promise_change(&mut self, write: Nonce) -> bool {
         let is_protected =
             self.has_redis() && !self.write_history.of(write).any(|history| history.is_exposed(self.now));
-        if is_protected {
-            self.promise(write, HELD_LEAVES_NOTHING, |history| {
+        if self.has_redis() {
+            self.promise(write, HELD_LEAVES_NOTHING, !is_protected, |history| {
                 history.invalidations.first().copied()
             });
         }
@@ -192,7 +218,7 @@ impl World {
     /// A writer that has lived to the end leaves no old value, whatever has happened to its holds.
     fn promise_after_end(&mut self, write: Nonce) {
         if self.write_history.ended.contains(&write) {
-            self.promise(write, HELD_LEAVES_NOTHING, |history| {
+            self.promise(write, HELD_LEAVES_NOTHING, false, |history| {
                 history.invalidations.last().copied()
             });
         }
@@ -202,6 +228,7 @@ impl World {
         &mut self,
         write: Nonce,
         invariant: &'static str,
+        is_void: bool,
         relies_on: impl Fn(&KeyHistory) -> Option<StatementId>,
     ) {
         for history in self.write_history.of(write) {
@@ -215,6 +242,7 @@ impl World {
                     version,
                     at,
                     relies_on,
+                    is_void,
                 });
             }
         }
