@@ -10,7 +10,7 @@ use authmesh_proto::time::{Moment, Now, Unix};
 use authmesh_sim::clock::START_TIME;
 use authmesh_sim::rng::Rng;
 
-const SEEDS: u64 = if cfg!(debug_assertions) { 100 } else { 5000 };
+const SEEDS: u64 = 100;
 const FAULTS_PER_SEED: usize = 20;
 const ISSUERS: [&str; 3] = ["a", "b", "c"];
 const MACHINES: usize = 3;

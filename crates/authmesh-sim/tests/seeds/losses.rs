@@ -9,7 +9,7 @@ use authmesh_sim::world::Outcome;
 
 use crate::full_syncs::COVERS_APPLIED;
 use crate::links::{Node, Shard, cut};
-use crate::{NOTICED_WITHIN, SEEDS, assert_seeds_hold, is_unsafe};
+use crate::{SEEDS, assert_seeds_hold, assert_symptom, is_unsafe, violates};
 
 const RESTART_FROM_DUMP: Fault = Fault::RedisRestart { backup: true };
 
@@ -26,6 +26,7 @@ fn scripted(seed: u64, faults: Vec<(Nanos, Fault)>, faults_end: Nanos) -> Scenar
         write_rate: 100,
         call_interval: 10 * MS,
         max_load_time: 5 * MS,
+        scripts_hole: true,
         faults,
         faults_end,
         end: faults_end + 50 * SECOND,
@@ -168,10 +169,7 @@ fn no_value_is_deleted_if_redis_has_lost_nothing() {
 
 fn shows(defect: Defect, outcome: &Outcome) -> bool {
     match defect {
-        Defect::LossNotFlushed => outcome
-            .violation
-            .as_ref()
-            .is_some_and(|it| it.invariant == COVERS_APPLIED),
+        Defect::LossNotFlushed => violates(COVERS_APPLIED)(outcome),
         Defect::FlushSparesTags => outcome.violation.is_some() || outcome.tally.stale_at_end > 0,
         Defect::StampsUnchecked => outcome.tally.lost_for_good > 0,
         _ => outcome.tally.repeats > 0,
@@ -181,25 +179,23 @@ fn shows(defect: Defect, outcome: &Outcome) -> bool {
 #[test]
 fn the_checker_notices_every_missing_rule_of_losses() {
     for defect in Defect::FOR_LOSSES {
-        let (scenario, first_seed): (fn(u64) -> Scenario, _) = match defect {
-            Defect::LossNotFlushed => (death_at_a_deposed_primary, 0),
-            // Few seeds reveal it, so the search begins at one that is known to.
-            Defect::FlushSparesTags => (tags_at_a_deposed_primary, 88),
-            Defect::StampsUnchecked => (power_cut, 0),
-            _ => (node_regains_redis, 0),
+        let (scenario, seed): (fn(u64) -> Scenario, _) = match defect {
+            Defect::LossNotFlushed => (death_at_a_deposed_primary, 1),
+            Defect::FlushSparesTags => (tags_at_a_deposed_primary, 17),
+            Defect::StampsUnchecked => (power_cut, 1),
+            _ => (node_regains_redis, 2),
         };
-        let is_shown = |seed, without| shows(defect, &simulate(&scenario(seed), EnabledRules { defect: without }));
-
-        let seed = (first_seed..NOTICED_WITHIN).find(|seed| is_shown(*seed, Some(defect)));
-        let seed = seed.unwrap_or_else(|| panic!("no seed reveals {defect:?}"));
-        assert!(!is_shown(seed, None), "with the rule that {defect:?} lacks");
+        assert_symptom(defect, seed, scenario, |outcome| shows(defect, outcome));
     }
 }
 
 /// A node applies entries of the new primary, finds that log trimmed, and reloads it from the deposed one.
 #[test]
 fn a_reload_that_ends_before_the_watermark_is_no_mere_trim() {
-    assert_seeds_hold(8_117_434..8_117_435, Scenario::random);
+    assert_seeds_hold(8_117_434..8_117_435, |seed| Scenario {
+        deposed_writes: false,
+        ..Scenario::random(seed)
+    });
 }
 
 #[test]

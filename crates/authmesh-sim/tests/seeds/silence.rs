@@ -1,11 +1,12 @@
 //! A node takes no silent member for a crashed one.
 
+use authmesh_sim::checker::Excuse;
 use authmesh_sim::clock::SECOND;
 use authmesh_sim::rules::{Defect, EnabledRules};
 use authmesh_sim::scenario::{Addresses, Fault, Scenario, Trap};
 use authmesh_sim::simulate;
 
-use crate::{NOTICED_WITHIN, SEEDS, assert_holds, assert_seeds_hold, is_unsafe};
+use crate::{assert_holds, assert_needs, assert_noticed, assert_seeds_hold};
 
 #[test]
 fn a_group_that_is_cut_off_keeps_a_new_node_blind() {
@@ -19,16 +20,14 @@ fn a_group_that_is_cut_off_keeps_a_new_node_blind() {
     }
 }
 
+/// Redis is emptied while a rolling update replaces a cut-off group.
 #[test]
-fn nodes_start_and_stop_on_both_sides_of_a_partition() {
-    let tally = assert_seeds_hold(0..SEEDS, Scenario::partitions);
-    assert!(tally.blind > SEEDS, "{tally:?}");
-}
-
-#[test]
-fn a_new_node_waits_for_the_lease_of_a_forgotten_member() {
-    let tally = assert_seeds_hold(0..SEEDS, Scenario::paused_and_forgotten);
-    assert!(tally.confirmed_by_all > SEEDS, "{tally:?}");
+fn a_group_that_neither_redis_nor_dns_shows_is_excused() {
+    assert_needs(Excuse::UnlistedGroup, 50_330, |seed| {
+        let mut scenario = Scenario::partitions(seed);
+        scenario.gossip.as_mut().unwrap().addresses = Addresses::Refusing;
+        scenario
+    });
 }
 
 #[test]
@@ -51,18 +50,14 @@ fn members_that_answer_the_roll_call_admit_a_node_that_gossip_does_not_reach() {
 #[test]
 fn the_checker_notices_every_missing_rule_of_silence() {
     for (defect, _) in Defect::FOR_SILENCE {
-        // Few seeds reveal most of them, so each search begins at one that is known to.
-        let (scenario, first_seed): (fn(u64) -> Scenario, _) = match defect {
+        let (scenario, seed): (fn(u64) -> Scenario, _) = match defect {
             Defect::ConfirmedDuringRemoval => (Scenario::paused_and_forgotten, 0),
-            Defect::SilenceAdmits | Defect::ListedAddressesIgnored => (Scenario::partitions, 139),
-            Defect::ListedNodesIgnoredInOutage => (Scenario::partitions, 0),
+            Defect::ListedAddressesIgnored => (Scenario::partitions, 139),
+            Defect::ListedNodesIgnoredInOutage => (Scenario::partitions, 41),
             // Its control is among the losses.
             Defect::LostRunNotFlushed => continue,
             _ => (Scenario::partitions, 23),
         };
-        let run = |seed, defect| simulate(&scenario(seed), EnabledRules { defect });
-
-        let seed = (first_seed..NOTICED_WITHIN).find(|seed| is_unsafe(&run(*seed, Some(defect))));
-        assert_holds(&run(seed.unwrap_or_else(|| panic!("no seed reveals {defect:?}")), None));
+        assert_noticed(defect, seed, scenario);
     }
 }

@@ -2,12 +2,11 @@
 
 use authmesh_sim::clock::{MS, SECOND};
 use authmesh_sim::node::QueueLimits;
-use authmesh_sim::rules::{Defect, EnabledRules};
+use authmesh_sim::rules::Defect;
 use authmesh_sim::scenario::{Fault, Scenario, Trap};
-use authmesh_sim::simulate;
 
 use crate::links::{Node, Shard, cut};
-use crate::{NOTICED_WITHIN, assert_seeds_hold};
+use crate::{assert_symptom, has_failed};
 
 /// Reads are rare, so that invalidated records stay in L2 until a new node finds them.
 fn restarts(seed: u64) -> Scenario {
@@ -25,11 +24,7 @@ fn restarts(seed: u64) -> Scenario {
 
 #[test]
 fn a_new_node_trusts_only_an_unbroken_stretch_of_the_log() {
-    let defect = Some(Defect::BrokenHistoryTrusted);
-    let seed = (0..NOTICED_WITHIN)
-        .find(|seed| simulate(&restarts(*seed), EnabledRules { defect }).violation.is_some())
-        .expect("a seed reveals the defect");
-    assert_seeds_hold(seed..seed + 4, restarts);
+    assert_symptom(Defect::BrokenHistoryTrusted, 60, restarts, has_failed);
 }
 
 /// A node loses one shard, and misses more statements than gossip keeps. It then has a gossip lease.
@@ -56,14 +51,10 @@ fn overflow_beside_a_hanging_shard(seed: u64) -> Scenario {
 
 #[test]
 fn a_node_that_has_missed_statements_needs_a_new_proof_for_its_tags() {
-    let defect = Some(Defect::MissedTagsTrusted);
-    let is_revealed = |seed: &u64| {
-        let outcome = simulate(&overflow_beside_a_hanging_shard(*seed), EnabledRules { defect });
-        outcome.violation.is_some()
-    };
-    // The search begins at a seed that is known to reveal it.
-    let seed = (91..NOTICED_WITHIN)
-        .find(is_revealed)
-        .expect("a seed reveals the defect");
-    assert_seeds_hold(seed..seed + 4, overflow_beside_a_hanging_shard);
+    assert_symptom(
+        Defect::MissedTagsTrusted,
+        38,
+        overflow_beside_a_hanging_shard,
+        has_failed,
+    );
 }

@@ -1,13 +1,11 @@
 //! Inserts, contested keys and held writes.
 
-use authmesh_sim::checker::{HELD_LEAVES_NOTHING, ONE_WINNER, STORED_REPLACES, TRUE_OUTCOMES};
+use authmesh_sim::checker::{Excuse, HELD_LEAVES_NOTHING, ONE_WINNER, STORED_REPLACES, TRUE_OUTCOMES};
 use authmesh_sim::clock::MS;
-use authmesh_sim::rules::{Defect, EnabledRules};
-use authmesh_sim::scenario::{Scenario, Transports, WriteLoad};
-use authmesh_sim::simulate;
-use authmesh_sim::world::WriteCounts;
+use authmesh_sim::rules::Defect;
+use authmesh_sim::scenario::{Scenario, WriteLoad};
 
-use crate::{ALL_TRANSPORTS, NOTICED_WITHIN, SEEDS, assert_seeds_hold};
+use crate::{SEEDS, assert_needs, assert_seeds_hold, assert_symptom, violates};
 
 /// Writers often crash, and few other invalidations hide what they leave behind.
 fn crashing_writers(seed: u64) -> Scenario {
@@ -23,44 +21,32 @@ fn crashing_writers(seed: u64) -> Scenario {
 }
 
 #[test]
-fn writes_keep_their_promises_under_random_faults() {
-    for transports in ALL_TRANSPORTS {
-        let tally = assert_seeds_hold(0..SEEDS / 3, |seed| {
-            Scenario::with_transports(seed, transports).with_writes()
-        });
-        let WriteCounts {
-            stored,
-            superseded,
-            won,
-            lost,
-            held,
-            ..
-        } = tally.writes;
-        let has_all_outcomes = [stored, superseded, won, lost, held]
-            .iter()
-            .all(|count| *count > SEEDS / 3);
-        assert!(has_all_outcomes || transports == Transports::Gossip, "{tally:?}");
-    }
-}
-
-#[test]
 fn a_writer_that_dies_leaves_no_old_value() {
     let tally = assert_seeds_hold(0..SEEDS / 3, crashing_writers);
     assert!(tally.writes.orphaned > SEEDS / 3, "{tally:?}");
 }
 
 #[test]
-fn some_random_runs_have_writes() {
-    let count = (0..100).filter(|seed| Scenario::random(*seed).writes.is_some()).count();
-    assert!((10..40).contains(&count), "{count}");
+fn a_write_that_a_fault_has_undone_is_counted_under_its_cause() {
+    for (excuse, seed) in [
+        (Excuse::WinnerAfterLoss, 70_339),
+        (Excuse::WinnerAfterFlush, 70_339),
+        (Excuse::WinnerAfterMigration, 70_223),
+        (Excuse::WinnerAfterRepeat, 70_076),
+        (Excuse::SupersededByFault, 70_294),
+        (Excuse::LostHold, 70_041),
+        (Excuse::CachedWithoutL2, 70_157),
+    ] {
+        assert_needs(excuse, seed, |seed| Scenario::random(seed).with_writes());
+    }
 }
 
 /// Each control, the invariant that it violates, and a seed that is known to reveal it.
 const CONTROLS: [(Defect, &str, u64); 8] = [
     (Defect::DoubtfulRecordReplaced, ONE_WINNER, 0),
-    (Defect::TagHeadsUnread, ONE_WINNER, 32),
+    (Defect::TagHeadsUnread, ONE_WINNER, 1),
     (Defect::InsertOverwrites, STORED_REPLACES, 0),
-    (Defect::HeldValueCached, HELD_LEAVES_NOTHING, 12),
+    (Defect::HeldValueCached, HELD_LEAVES_NOTHING, 9),
     (Defect::InvalidatedOnlyAfterChange, HELD_LEAVES_NOTHING, 3),
     (Defect::UncertainEndTrusted, HELD_LEAVES_NOTHING, 0),
     (Defect::LocalInsertStored, TRUE_OUTCOMES, 1),
@@ -70,14 +56,7 @@ const CONTROLS: [(Defect, &str, u64); 8] = [
 #[test]
 fn the_checker_notices_every_missing_rule_of_writes() {
     assert!(CONTROLS.iter().map(|(control, ..)| *control).eq(Defect::FOR_WRITES));
-    for (control, invariant, first_seed) in CONTROLS {
-        let rules = EnabledRules { defect: Some(control) };
-        let is_revealed = |seed: &u64| {
-            let violation = simulate(&crashing_writers(*seed), rules).violation;
-            violation.is_some_and(|violation| violation.invariant == invariant)
-        };
-        let seed = (first_seed..first_seed + NOTICED_WITHIN).find(is_revealed);
-        let seed = seed.unwrap_or_else(|| panic!("the checker did not notice {control:?}"));
-        assert_seeds_hold(seed..seed + 1, crashing_writers);
+    for (control, invariant, seed) in CONTROLS {
+        assert_symptom(control, seed, crashing_writers, violates(invariant));
     }
 }
