@@ -83,7 +83,7 @@ const STEPS: &[Step] = &[
     step("simulation", "5,000 clusters in virtual time", |c| c.simulate(5000, "")),
     step("partitions", "500 partitions", |c| c.simulate(500, "--partitions")),
     step("months", "20 months of a cluster", |c| c.simulate(20, "--month")),
-    step("keys", "20 months of issuers' keys", |c| c.simulate(20, "--issuers")),
+    step("keys", "50 months of issuers' keys", |c| c.simulate(50, "--issuers")),
     step("records", "10 months of token records", |c| c.simulate(10, "--records")),
     step("rechecks", "200 runs with rechecks", |c| c.simulate(200, "--rechecks")),
     step(

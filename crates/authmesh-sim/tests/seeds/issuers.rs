@@ -44,7 +44,7 @@ fn every_promise_about_keys_holds_for_a_month() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask release-check")]
-fn slow_the_checks_notice_every_missing_rule_about_keys() {
+fn lengthy_the_checks_notice_every_missing_rule_about_keys() {
     // A month rarely restores an older JWKS just before a token of its key, so a scripted scenario has that control.
     let is_common = |control: &KeyControl| *control != KeyControl::OldGenerationsAccepted;
     for control in KeyControl::ALL.into_iter().filter(is_common) {
@@ -62,7 +62,7 @@ fn slow_the_checks_notice_every_missing_rule_about_keys() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "needs an optimized build: cargo xtask release-check")]
-fn slow_wrong_clocks_excuse_requests_until_one_refresh_after_their_correction() {
+fn lengthy_wrong_clocks_excuse_requests_until_one_refresh_after_their_correction() {
     for seed in [2_915_627_989, 2_915_627_996] {
         assert_holds(&simulate(seed, KeyRules::default()));
     }
