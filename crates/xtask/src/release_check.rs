@@ -114,11 +114,9 @@ const STEPS: &[Step] = &[
         "the chart on a real control plane, with an upgrade",
         |c| c.run_with_servers(c.xtask("kubernetes")),
     ),
-    step("chaos", "every scenario, with an upgrade and a rollback", |c| {
-        c.run_with_servers(c.xtask("chaos --jobs=3"))
-    }),
-    step("busy", "faults on a busy site, in a fresh order", |c| {
-        shell::run(&mut c.xtask(&format!("chaos --only=busy --seed={}", fresh_seed())))
+    step("chaos", "every scenario and a busy site, with a report", |c| {
+        let mut chaos = c.xtask(&format!("chaos --all --jobs=3 --seed={} --report", fresh_seed()));
+        shell::run(chaos.arg(c.workspace.target().join("chaos")))
     }),
 ];
 

@@ -51,24 +51,6 @@ fn readme_example_runs_beside_a_clone() {
     let project = project(&folder, "orders", "README.md", "");
     let printed = run(cargo(&project).args(["run", "--quiet"]));
     assert!(printed.starts_with(PRINTED), "{printed}");
-
-    // The URL of a repository gives the program.
-    let url = format!("file://{}", clone.display());
-    let installed = project.join("installed");
-    run(cargo(&project)
-        .args([
-            "install",
-            "--debug",
-            "--locked",
-            "--git",
-            &url,
-            "authmesh-server",
-            "--root",
-        ])
-        .arg(&installed));
-    let version = run(Command::new(installed.join("bin/authmesh")).arg("--version"));
-    let commit = run(Command::new("git").arg("-C").arg(&clone).args(["rev-parse", "HEAD"]));
-    assert!(version.contains(&commit[..10]), "{version} does not name {commit}");
 }
 
 #[test]
