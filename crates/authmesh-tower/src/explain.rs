@@ -29,7 +29,10 @@ pub fn explain_headers(verification: &Verification, headers: &mut HeaderMap) {
         (OUTCOME, Some(HeaderValue::from_static(verification.outcome.as_str()))),
         (LEVEL, Some(HeaderValue::from_static(verification.level.as_str()))),
         (AGE, Some(HeaderValue::from(verification.age.as_secs()))),
-        (ISSUER, HeaderValue::from_str(verification.verdict.issuer()).ok()),
+        (
+            ISSUER,
+            HeaderValue::from_bytes(verification.verdict.issuer().as_bytes()).ok(),
+        ),
         (
             KEY_GENERATION,
             verification.verdict.key_generation().map(HeaderValue::from),

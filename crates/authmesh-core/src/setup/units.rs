@@ -22,12 +22,12 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 
 /// Like [`parse_duration`], but also accepts what programs print, such as `59m59.999876543s`.
 pub fn parse_precise_duration(text: &str) -> Result<Duration, String> {
-    let span = SpanParser::new().parse_span(text);
+    let span = SpanParser::new().parse_span(text.trim());
     match span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())) {
         _ if text.parse::<u64>().is_ok() => Err(missing_duration_unit(text)),
-        // jiff would read `1,500s` as 1.5 s, and `1M` as a minute.
+        _ if text.ends_with('M') => Err("has the unit M, which means months: use m for minutes".into()),
+        // jiff would read `1,500s` as 1.5 s.
         Ok(_) if text.contains(',') => Err(NOT_A_DURATION.into()),
-        Ok(_) if text.contains('M') => Err("has the unit M, which means months: use m for minutes".into()),
         Ok(duration) => duration.try_into().map_err(|_| NOT_A_DURATION.into()),
         Err(error) if error.is_range() => Err(OUT_OF_RANGE.into()),
         Err(_) => Err(NOT_A_DURATION.into()),

@@ -241,7 +241,7 @@ impl HttpClientBuilder {
         check_limit("key_set_limit", self.key_set_limit)?;
         check_limit("discovery_limit", self.discovery_limit)?;
         check_limit("token_response_limit", self.token_response_limit)?;
-        let user_agent = HeaderValue::from_str(&self.user_agent).map_err(|_| HttpClientError::UserAgent)?;
+        let user_agent = HeaderValue::from_bytes(self.user_agent.as_bytes()).map_err(|_| HttpClientError::UserAgent)?;
 
         let mut roots = Vec::new();
         for (index, pem) in extra_roots.iter().enumerate() {

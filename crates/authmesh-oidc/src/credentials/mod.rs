@@ -263,7 +263,7 @@ pub(crate) fn is_bearer_token(text: &str) -> bool {
 /// Builds an `Authorization` value that `Debug` hides, and that HTTP/2 does not store in its header table.
 pub(crate) fn authorization_header(scheme: &str, credential: &str) -> Result<HeaderValue, CredentialError> {
     let text = Zeroizing::new(format!("{scheme} {credential}"));
-    let mut value = HeaderValue::from_str(&text)
+    let mut value = HeaderValue::from_bytes(text.as_bytes())
         .map_err(|_| CredentialError("the credential contains characters that are invalid in a header".to_owned()))?;
     value.set_sensitive(true);
     Ok(value)

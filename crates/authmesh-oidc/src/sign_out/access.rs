@@ -89,7 +89,7 @@ impl Access {
                     })?;
 
                 let value = Zeroizing::new(header.replace("{token}", &token));
-                let mut value = HeaderValue::from_str(&value)
+                let mut value = HeaderValue::from_bytes(value.as_bytes())
                     .map_err(|_| config_error("the token contains characters that are invalid in a header".into()))?;
                 value.set_sensitive(true);
                 Ok(Some(value))

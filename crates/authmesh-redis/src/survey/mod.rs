@@ -183,9 +183,7 @@ impl MissingPermission {
                 "wait" => Some("no replica confirms a revocation, so receipts report single_copy"),
                 "spublish" | "ssubscribe" => Some(WITHOUT_PUB_SUB),
                 "get" | "mget" | "set" | "pexpire" | "incrby" => Some(WITHOUT_L2),
-                "ping" | "sunsubscribe" => {
-                    Some("a node may close a pub/sub connection before it has read all messages")
-                }
+                "ping" => Some("a node may close a pub/sub connection before it has read all messages"),
                 "cluster|info" => Some("nodes cannot recognize a server that is cut off from its cluster"),
                 _ => None,
             },

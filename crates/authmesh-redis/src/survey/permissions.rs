@@ -49,7 +49,6 @@ pub(super) fn commands(key_prefix: &str, is_cluster: bool) -> Vec<(&'static str,
         // `WAIT` is needed once there are replicas, which may be added later.
         ("wait", vec!["WAIT", "0", "1"]),
         ("ssubscribe", vec!["SSUBSCRIBE", &pubsub_channel]),
-        ("sunsubscribe", vec!["SUNSUBSCRIBE", &pubsub_channel]),
     ];
     if is_cluster {
         commands.push(("cluster|slots", vec!["CLUSTER", "SLOTS"]));

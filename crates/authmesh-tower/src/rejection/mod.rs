@@ -379,7 +379,10 @@ impl Rejection {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
         headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         // Only printable ASCII, so always a valid header value.
-        if let Some(challenge) = self.challenge().and_then(|text| HeaderValue::try_from(text).ok()) {
+        if let Some(challenge) = self
+            .challenge()
+            .and_then(|text| HeaderValue::try_from(text.into_bytes()).ok())
+        {
             headers.insert(WWW_AUTHENTICATE, challenge);
         }
         if let Some(nonce) = self.nonce.and_then(|nonce| HeaderValue::try_from(&*nonce).ok()) {

@@ -2,11 +2,12 @@
 
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use authmesh_core::proto::time::Unix;
 use comfy_table::{Table, presets};
 use indicatif::HumanCount;
-use jiff::Timestamp;
+use jiff::civil;
 
 const MAX_SHOWN_CHARS: usize = 512;
 
@@ -61,8 +62,7 @@ fn is_invisible(c: char) -> bool {
 
 /// A time in UTC, with the date unless it is the day of `now`: `12:01:40`, `2026-11-21 12:01:40`.
 pub(crate) fn format_time(at: Unix, now: Unix) -> String {
-    let parsed = i64::try_from(at).ok().map(Timestamp::from_second);
-    let Some(Ok(utc)) = parsed else {
+    let Ok(utc) = civil::datetime(1970, 1, 1, 0, 0, 0, 0).checked_add(Duration::from_secs(at)) else {
         return "beyond the year 9999".to_owned();
     };
     utc.strftime(if at / DAY == now / DAY { "%T" } else { "%F %T" })

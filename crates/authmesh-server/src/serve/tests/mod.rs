@@ -185,7 +185,7 @@ fn basic(name: &str, secret: &str) -> String {
 async fn call(router: &Router, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> Response<Body> {
     let mut request = Request::builder().method(method).uri(path);
     for (name, value) in headers {
-        request = request.header(*name, *value);
+        request = request.header(*name, value.as_bytes());
     }
     let request = request.body(Body::from(body.to_owned())).unwrap();
     router.clone().oneshot(request).await.unwrap()

@@ -67,7 +67,8 @@ impl ForwardState {
             ("x-forwarded-host", host),
             ("x-forwarded-uri", request.path),
         ] {
-            let value = HeaderValue::from_str(value).map_err(|_| "the host or the path has a control character")?;
+            let value = HeaderValue::from_bytes(value.as_bytes())
+                .map_err(|_| "the host or the path has a control character")?;
             headers.insert(name, value);
         }
         Ok(headers)
