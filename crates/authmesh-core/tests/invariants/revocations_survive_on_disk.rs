@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use authmesh_core::internal::with_former_snapshot;
 use authmesh_core::keyring::RingFile;
-use authmesh_core::memory::Cluster;
+use authmesh_core::memory::{Cluster, Limits};
 use authmesh_core::proto::ident::ChannelId;
 use authmesh_core::{AuthMesh, CommitState, KeyRing, LogReaderConfig, Session, Subject, VerifyError};
 use authmesh_testkit::Op;
@@ -310,7 +310,7 @@ async fn expired_revocations_in_a_file_are_not_committed() {
     let path = folder.file("marks");
     kept(&path, &issuer, 5).await;
     clock.advance(Duration::from_secs(3 * 86_400));
-    let cluster = Cluster::new();
+    let cluster = Cluster::with(Limits::default(), clock);
     let a = keeping("a", &path, &cluster, &issuer).await;
     // The clock may be wrong, so they apply for another hour.
     assert_eq!(a.stats().revocations(), 5);
