@@ -80,7 +80,9 @@ const STEPS: &[Step] = &[
     step("costs", "a long outage and a steady heap, in virtual time", |c| {
         shell::run(&mut c.test_optimized(&["long_outage", "steady_heap"]))
     }),
-    step("simulation", "5,000 clusters in virtual time", |c| c.simulate(5000, "")),
+    step("simulation", "5,000 clusters in virtual time", |c| {
+        c.simulate(5000, "--keep-going")
+    }),
     step("partitions", "500 partitions", |c| c.simulate(500, "--partitions")),
     step("months", "20 months of a cluster", |c| c.simulate(20, "--month")),
     step("keys", "50 months of issuers' keys", |c| c.simulate(50, "--issuers")),

@@ -338,5 +338,7 @@ fn ip(arguments: &[&str]) -> Result<String, String> {
 }
 
 fn not_installed_message(program: &str) -> String {
-    format!("`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask release-check`)")
+    format!(
+        "`{program}` is not installed (on Debian: apt-get install iproute2 iptables, or run `cargo xtask release-check`)"
+    )
 }
