@@ -119,8 +119,10 @@ is made from `authmesh config settings`.
 
 {{/* A duration in milliseconds, a size in bytes, a number as it is; nothing where the text is none of them. */}}
 {{- define "authmesh.amount" -}}
-{{- $duration := "([0-9]+(ms|(\\.[0-9]{1,3})?s|(\\.[0-9]{1,2})?[mhd]) ?)+" -}}
-{{- if and (le (len .) 20) (regexMatch (printf "^(%s|[0-9]+|[0-9]+(\\.[0-9]+)? ?([KMG]i|[kKMG])?B)$" $duration) .) -}}
+{{- /* The units descend, and only the last can have a fraction. */ -}}
+{{- $seconds := "[0-9]+\\.[0-9]{1,3}s|([0-9]+s ?)?([0-9]+ms)?" -}}
+{{- $duration := printf "([0-9]+d ?)?(%[1]sh|([0-9]+h ?)?(%[1]sm|([0-9]+m ?)?(%[2]s)))" "[0-9]+\\.[0-9]{1,2}" $seconds -}}
+{{- if and . (le (len .) 20) (regexMatch (printf "^(%s|[0-9]+|[0-9]+(\\.[0-9]+)? ?([KMG]i|[kKMG])?B)$" $duration) .) -}}
 {{- $units := dict "" 1 "ms" 1 "s" 1000 "m" 60000 "h" 3600000 "d" 86400000 "B" 1 "KiB" 1024 "MiB" 1048576 "GiB" 1073741824 "kB" 1000 "KB" 1000 "MB" 1000000 "GB" 1000000000 -}}
 {{- $sum := 0.0 -}}
 {{- range regexFindAll "[0-9.]+[a-zA-Z]*" (nospace .) -1 -}}

@@ -196,23 +196,26 @@ fn split_entries(text: &str) -> Result<Vec<Entry<'_>>, Failure> {
     while !rest.is_empty() {
         let first_line = find_line(rest);
         let parser = serde_json::Deserializer::from_str(rest);
-        let (values, length) = if rest.starts_with('[') {
+        let is_array = rest.starts_with('[');
+        let describe = |error: serde_json::Error| {
+            let line = first_line + error.line().saturating_sub(1);
+            // Any JSON is valid as a raw value, unless it has a reserved name.
+            let cause = match (error.is_data(), is_array) {
+                (true, _) => format!("line {line}: {}", DeserializeError::ReservedName),
+                (false, true) => format!("the JSON array has a syntax error in line {line}"),
+                (false, false) => format!("line {first_line} is not a JSON object"),
+            };
+            Failure::new(format!("{cause}; nothing was imported"))
+        };
+        let (values, length) = if is_array {
             let mut arrays = parser.into_iter::<Vec<&RawValue>>();
-            let values = arrays.next().transpose().map_err(|error| {
-                let line = first_line + error.line().saturating_sub(1);
-                Failure::new(format!(
-                    "the JSON array has a syntax error in line {line}; nothing was imported"
-                ))
-            })?;
+            let values = arrays.next().transpose().map_err(describe)?;
             let values = values.into_iter().flatten().zip((1..).map(Some));
             (values.collect(), arrays.byte_offset())
         } else {
             let mut objects = parser.into_iter::<&RawValue>();
-            let value = objects
-                .next()
-                .and_then(Result::ok)
-                .ok_or_else(|| Failure::new(format!("line {first_line} is not a JSON object; nothing was imported")))?;
-            (vec![(value, None)], objects.byte_offset())
+            let value = objects.next().transpose().map_err(describe)?;
+            (Vec::from_iter(value.map(|value| (value, None))), objects.byte_offset())
         };
 
         for (value, element) in values {
