@@ -8,7 +8,6 @@ use jiff::SpanRelativeTo;
 use jiff::fmt::friendly::SpanParser;
 
 const NOT_A_DURATION: &str = "is not a duration such as \"30s\", \"1h30m\" or \"1.5h\" (units: ms, s, m, h, d)";
-const OUT_OF_RANGE: &str = "is too large or too precise";
 /// Each unit that is printed, with its length in milliseconds.
 const DURATION_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
@@ -17,7 +16,9 @@ const SIZE_UNITS: [(&str, u64); 4] = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB"
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = parse_precise_duration(text)?;
     let is_whole = duration.subsec_nanos().is_multiple_of(1_000_000);
-    is_whole.then_some(duration).ok_or_else(|| OUT_OF_RANGE.into())
+    is_whole
+        .then_some(duration)
+        .ok_or_else(|| "is too precise: use whole milliseconds".into())
 }
 
 /// Like [`parse_duration`], but also accepts what programs print, such as `59m59.999876543s`.
@@ -29,7 +30,6 @@ pub fn parse_precise_duration(text: &str) -> Result<Duration, String> {
         // jiff would read `1,500s` as 1.5 s.
         Ok(_) if text.contains(',') => Err(NOT_A_DURATION.into()),
         Ok(duration) => duration.try_into().map_err(|_| NOT_A_DURATION.into()),
-        Err(error) if error.is_range() => Err(OUT_OF_RANGE.into()),
         Err(_) => Err(NOT_A_DURATION.into()),
     }
 }
@@ -152,8 +152,7 @@ mod tests {
             ("-5s", "is not a duration"),
             ("5M", "means months"),
             ("500us", "too precise"),
-            ("9999999999999999999h", "too large"),
-            ("18446744073709551615s1000ms", "too large"),
+            ("18446744073709551615s1000ms", "is not a duration"),
         ] {
             let error = parse_duration(text).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");
