@@ -101,8 +101,7 @@ enum Command {
     ///
     /// Exit codes: 0 all passed, 1 a check failed.
     Lint(lint::LintOptions),
-    /// Run what must pass before a release, besides .ci/run. It takes two hours, and needs Linux, root and an idle
-    /// machine.
+    /// Run what must pass before a release, besides .ci/run. It needs Linux, root and an idle machine.
     ///
     /// Exit codes: 0 all passed, 1 something failed, 2 a step is unknown or a program is missing.
     ReleaseCheck(release_check::ReleaseCheckOptions),

@@ -90,7 +90,7 @@ const STEPS: &[Step] = &[
     step("rechecks", "200 runs with rechecks", |c| c.simulate(200, "--rechecks")),
     step(
         "packages",
-        "the Debian package, the image, the chart and the crates",
+        "the Debian package, the image, the chart and users' projects",
         |c| c.test_packages(),
     ),
     step("nodes", "several nodes under load, and the controls of chaos", |c| {
