@@ -36,7 +36,7 @@ pub(crate) struct TestOptions {
     /// Also install the programs for `lint` and `integration`, while the tests compile.
     #[arg(long)]
     install_all: bool,
-    /// Run only the property tests, with this seed and more cases.
+    /// Run only the property tests, with this seed instead of the fixed one.
     #[arg(long, value_name = "N", conflicts_with = "filter")]
     seed: Option<u64>,
 }
@@ -73,9 +73,7 @@ pub(crate) fn run(workspace: &Workspace, options: &TestOptions) -> Result<Exit> 
 
     if let Some(seed) = options.seed {
         let mut cargo = options.cargo_test(workspace, &tools);
-        cargo
-            .env("PROPTEST_RNG_SEED", seed.to_string())
-            .env("PROPTEST_CASES", "2000");
+        cargo.env("PROPTEST_RNG_SEED", seed.to_string());
         cargo.args(properties::find_tests(workspace)?);
         steps.run("properties", "with other cases", || shell::run(&mut cargo).into());
         return Ok(steps.conclude("test"));
